@@ -4,12 +4,14 @@
 mod crowds;
 mod disasters;
 mod identities;
+mod jobs;
 mod joining;
 mod machines;
 mod operations;
 mod pages;
 mod pledges;
 mod raw;
+mod relay;
 mod released;
 mod restores;
 mod root;

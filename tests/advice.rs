@@ -161,7 +161,7 @@ async fn on_redis_the_advice_undoes_what_an_operator_has_left_behind() {
 async fn on_redis_the_advice_leads_through_failures() {
     let mut operator = Operator::start().await;
     operator.deployment.store(0).kill().expect("killed");
-    operator.follow(RunbookCode::FailoverUnacknowledged).await;
+    operator.follow(RunbookCode::FailoverUnreviewed).await;
     operator.deployment.store(0).start().expect("started");
     let primary = operator.deployment.replicating().await.expect("replicas");
 

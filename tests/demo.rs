@@ -154,7 +154,8 @@ fn can_be_played_with(demo: &mut Demo, database: &str) {
     let tenure = tenure.display();
     // The cluster may need a moment after the return of the machine.
     script = script.replace(" status", " status --wait");
-    script += &format!("\n{tenure} receipts {database} --epoch 3\n{tenure} service ack {database}");
+    script +=
+        &format!("\n{tenure} receipts {database} --epoch 3\n{tenure} service review {database}");
     script += &format!("\n{tenure} status --wait");
     let ran = Command::new("sh")
         .args(["-ec", &script])

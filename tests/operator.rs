@@ -121,7 +121,8 @@ fn a_service_is_added_changed_and_removed() {
                 ("service add queue kind=primary replicas=0", 0),
                 ("primary queue", 2),
                 ("failover queue --to db-1", 3),
-                ("status", 2),
+                // A service that has not started is no outage.
+                ("status", 3),
                 ("service instance add queue db-1 10.0.2.1:5672", 0),
                 ("service instance set queue db-1 preference=7", 0),
                 ("service manual report queue db-1 healthy --position a:7", 0),
@@ -218,14 +219,14 @@ fn a_topology_file_is_compared_and_applied() {
         std::fs::write(&file, &example).unwrap();
         let path = file.to_str().unwrap();
         assert!(
-            text(&dev, 0, &["cluster", "plan", path])
+            text(&dev, 0, &["cluster", "apply", "--dry-run", path])
                 .await
                 .starts_with("The cluster matches the file")
         );
 
         std::fs::write(&file, format!("{example}\n[nodes.db-4]\nzone = \"a\"\n")).unwrap();
         assert_eq!(
-            text(&dev, 1, &["cluster", "plan", path]).await,
+            text(&dev, 1, &["cluster", "apply", "--dry-run", path]).await,
             "   1. add node db-4\n"
         );
         assert!(
@@ -238,10 +239,10 @@ fn a_topology_file_is_compared_and_applied() {
                 .await
                 .contains("Applied 1 step.")
         );
-        text(&dev, 0, &["cluster", "plan", path]).await;
+        text(&dev, 0, &["cluster", "apply", "--dry-run", path]).await;
 
         std::fs::write(&file, &example).unwrap();
-        let blocked = text(&dev, 1, &["cluster", "plan", path]).await;
+        let blocked = text(&dev, 1, &["cluster", "apply", "--dry-run", path]).await;
         assert!(
             blocked.starts_with(
                 "blocked: node db-4 is left out of the plan, because it is not in the file"

@@ -152,7 +152,7 @@ async fn bench(options: &Options, data: &Path) -> Result<(), Error> {
             // Otherwise Tenure would take the rounds for a crash loop, and delay the starts.
             let mut ack = std::process::Command::new(&options.tenure);
             let acknowledged = ack
-                .args(["service", "ack", "cron", "--server", &servers])
+                .args(["service", "review", "cron", "--server", &servers])
                 .output();
             acknowledged.map_err(Error::file("run", &options.tenure))?;
         }

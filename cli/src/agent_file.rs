@@ -4,7 +4,7 @@ use crate::drivers::{self, Database};
 use crate::exit::CommandError;
 use std::path::{Path, PathBuf};
 use tenure_core::ServiceName;
-use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, value};
+use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, value};
 
 pub struct AgentFile {
     path: PathBuf,
@@ -110,6 +110,19 @@ impl AgentFile {
 
     /// Gives a service a setting, unless it has one of that name.
     pub fn add_setting(&mut self, service: &ServiceName, key: &str, setting: toml_edit::Value) {
+        self.change_settings(service, |settings| {
+            settings.entry(key).or_insert(setting.into());
+        });
+    }
+
+    /// Gives a service a setting, in place of any other of that name.
+    pub fn set_setting(&mut self, service: &ServiceName, key: &str, setting: toml_edit::Value) {
+        self.change_settings(service, |settings| {
+            drop(settings.insert(key, setting.into()))
+        });
+    }
+
+    fn change_settings(&mut self, service: &ServiceName, change: impl FnOnce(&mut dyn TableLike)) {
         self.change_tables("services", |all| {
             let own = all
                 .iter_mut()
@@ -120,7 +133,7 @@ impl AgentFile {
                     .or_insert(toml_edit::table())
                     .as_table_like_mut()
             });
-            settings.map(|settings| settings.entry(key).or_insert(setting.into()));
+            settings.map(change);
         });
     }
 
@@ -139,11 +152,21 @@ impl AgentFile {
         });
     }
 
+    /// The address at which the proxy to a service's primary listens. A published one comes first.
+    pub fn proxy(&self, service: &ServiceName) -> Option<&str> {
+        let own = || {
+            self.tables("proxies")
+                .filter(|proxy| leads_to_primary(proxy, service))
+        };
+        let published = own().find(|proxy| proxy.contains_key("publish"));
+        text(published.or_else(|| own().next())?, "listen")
+    }
+
     /// The published address of a service's proxy.
     pub fn published(&self, service: &ServiceName) -> Option<&str> {
         let mut own = self
             .tables("proxies")
-            .filter(|proxy| text(proxy, "service") == Some(service.as_str()));
+            .filter(|proxy| leads_to_primary(proxy, service));
         own.find_map(|proxy| text(proxy, "publish"))
     }
 
@@ -153,29 +176,44 @@ impl AgentFile {
         let proxy = self
             .tables("proxies")
             .find(|proxy| text(proxy, "listen") == Some(listen))?;
-        let is_plain = proxy.get("durable").and_then(Item::as_bool) == Some(false);
-        let is_to_primary = text(proxy, "role").is_none_or(|role| role == "primary");
-        Some(text(proxy, "service") == Some(service.as_str()) && is_to_primary && !is_plain)
+        Some(leads_to_primary(proxy, service))
     }
 
-    /// Publishes the proxy at this address, and adds it if there is none.
-    pub fn publish(&mut self, service: &ServiceName, listen: &str) {
+    /// Makes the proxy that listens at `old` listen at `listen`, or else adds one there.
+    pub fn set_proxy(
+        &mut self,
+        service: &ServiceName,
+        old: Option<&str>,
+        listen: &str,
+        publish: Option<&str>,
+    ) {
         self.change_tables("proxies", |all| {
-            if all
-                .iter()
-                .all(|proxy| text(proxy, "listen") != Some(listen))
-            {
-                all.push(Table::from_iter([
-                    ("service", service.as_str()),
-                    ("listen", listen),
-                ]));
-            }
-            for proxy in all
-                .iter_mut()
-                .filter(|proxy| text(proxy, "listen") == Some(listen))
-            {
-                proxy["publish"] = value(listen);
+            let at = |all: &ArrayOfTables, address| {
+                all.iter()
+                    .position(|proxy| text(proxy, "listen") == address)
+            };
+            let place = at(all, Some(listen))
+                .or_else(|| at(all, Some(old?)))
+                .unwrap_or_else(|| {
+                    all.push(Table::from_iter([("service", service.as_str())]));
+                    all.len() - 1
+                });
+            let keys = [("listen", Some(listen)), ("publish", publish)];
+            for (key, wanted) in keys {
+                // An assignment would drop the operator's comment.
+                if let Some((proxy, wanted)) = all.get_mut(place).zip(wanted)
+                    && text(proxy, key) != Some(wanted)
+                {
+                    proxy[key] = value(wanted);
+                }
             }
         });
     }
+}
+
+/// Whether a proxy leads to the primary of a service, and is durable if the database needs that.
+fn leads_to_primary(proxy: &Table, service: &ServiceName) -> bool {
+    text(proxy, "service") == Some(service.as_str())
+        && text(proxy, "role").is_none_or(|role| role == "primary")
+        && proxy.get("durable").and_then(Item::as_bool) != Some(false)
 }

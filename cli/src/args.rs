@@ -4,16 +4,16 @@ use clap::Args;
 use std::{path::PathBuf, time::Duration};
 use tenure_client::{
     Error,
-    ops::{End, values::Pair},
+    ops::{End, Ops, values::Pair},
 };
-use tenure_core::{Endpoint, NodeRef, Note, Period, Revision, Timestamp};
+use tenure_core::{Endpoint, NodeRef, Note, Period, Revision, ServiceName, Timestamp};
 
 /// The options that every command shares.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct Global {
-    /// Servers to contact first [default: those of the credentials file, or else
-    /// 127.0.0.1:7400]
+    /// Servers to contact first; a single one may be a tunnel or a TCP balancer [default: those of
+    /// the credentials file, or else 127.0.0.1:7400]
     #[arg(long, global = true, value_name = "HOST:PORT,..", env = "TENURE_SERVERS", value_delimiter = ',', value_parser = Endpoint::new)]
     pub server: Vec<Endpoint>,
 
@@ -45,7 +45,29 @@ impl Global {
 
     /// How long a command waits for work in the cluster, such as a move of a primary.
     pub fn time_limit(&self) -> Duration {
-        self.deadline.unwrap_or(Duration::from_secs(120))
+        self.deadline_or(Duration::from_secs(120))
+    }
+
+    /// The time limit of a command that has a default of its own.
+    pub fn deadline_or(&self, default: Duration) -> Duration {
+        self.deadline.unwrap_or(default)
+    }
+}
+
+/// Names a service.
+#[derive(Debug, Args)]
+pub struct OfService {
+    /// Name of the service [default: the only one]
+    service: Option<ServiceName>,
+}
+
+impl OfService {
+    /// The name that was given, or else that of the cluster's only service.
+    pub async fn name(&self, ops: &Ops) -> Result<ServiceName, Error> {
+        match &self.service {
+            Some(name) => Ok(name.clone()),
+            None => ops.only_service().await,
+        }
     }
 }
 

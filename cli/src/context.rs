@@ -117,7 +117,8 @@ impl Context {
         let is_named = self.global.credentials.is_some() || !self.global.server.is_empty();
         let is_own = reach.credentials.is_some() && !is_named;
         loop {
-            let client = Client::connect(reach.servers.clone(), self.options(reach)?).await;
+            let options = self.options(reach)?.for_any_distance();
+            let client = Client::connect(reach.servers.clone(), options).await;
             let has_time = self.began.elapsed() + LOOK_EVERY < self.global.deadline();
             if !(is_own && has_time && matches!(client, Err(Error::Unreachable { .. }))) {
                 return Ok(client);
@@ -176,7 +177,7 @@ impl Context {
         let Ok(options) = self.options(reach) else {
             return;
         };
-        let options = options.with_deadline(TIDY_WITHIN);
+        let options = options.with_connect(TIDY_WITHIN).with_deadline(TIDY_WITHIN);
         // After a failure the old key is still valid, and the next command tries again.
         if reach.credentials == Some(Home::find().credentials())
             && let Ok(client) = Client::new(reach.servers.clone(), options)

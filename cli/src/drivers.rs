@@ -16,8 +16,8 @@ pub const STORES: &[DriverKind] = &[
 #[derive(Debug, Clone, Copy)]
 pub struct Database {
     pub driver: &'static str,
-    /// Whether it has a durable proxy.
-    pub has_proxy: bool,
+    /// Whether its proxy is a durable one, without which a failover can lose writes.
+    pub has_durable_proxy: bool,
     pub machine: &'static MachinePart,
 }
 
@@ -25,7 +25,7 @@ pub fn databases() -> impl Iterator<Item = Database> {
     STORES.iter().filter_map(|kind| {
         Some(Database {
             driver: kind.name,
-            has_proxy: kind.barriers.is_some(),
+            has_durable_proxy: kind.barriers.is_some(),
             machine: kind.machine?,
         })
     })

@@ -309,7 +309,7 @@ impl Reach {
 
     /// As [`Self::find`], but this waits for nothing.
     pub fn known(global: &Global) -> Self {
-        let mut credentials = global
+        let credentials = global
             .credentials
             .clone()
             .or_else(|| Home::find().any_credentials());
@@ -321,16 +321,6 @@ impl Reach {
         let known = known
             .map(|credentials| credentials.servers())
             .unwrap_or_default();
-        // `--server` with an unknown loopback address means an open cluster.
-        let is_other = |server: &Endpoint| {
-            server.as_str().starts_with("127.0.0.1:") && !known.contains(server)
-        };
-        if global.credentials.is_none()
-            && !global.server.is_empty()
-            && global.server.iter().all(is_other)
-        {
-            credentials = None;
-        }
         let servers = match [&global.server, &known]
             .into_iter()
             .find(|servers| !servers.is_empty())

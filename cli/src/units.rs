@@ -7,6 +7,7 @@ use crate::{
     exit::CommandError,
     home::{Home, SYSTEM_CONFIG},
 };
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, fchown};
@@ -14,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use tenure_agent::driver::helper::HelperConfig;
 use tenure_agent::driver::machine::{HelperPart, UnitSetup};
-use tenure_core::ServiceName;
+use tenure_core::{ServiceName, wording};
 use tenure_host::pinned::{self, Pinned};
 
 const DROP_INS: &str = "/etc/systemd/system";
@@ -123,6 +124,68 @@ impl Units {
         Ok(self.drop_in("tenure-agent.service", service, &text)? || is_new)
     }
 
+    /// Makes the agent stop before the unit of a database, so that it can still hand the primary
+    /// over. Returns whether anything has changed.
+    pub fn stop_agent_before(
+        self,
+        service: &ServiceName,
+        unit: &str,
+    ) -> Result<bool, CommandError> {
+        self.drop_in(
+            "tenure-order.target",
+            service,
+            &format!("[Unit]\nAfter={unit}\n"),
+        )
+    }
+
+    /// Lets the agent and the proxy read files that the operator has named, through the groups of
+    /// the files and of their directories. Returns whether the two need a restart for that.
+    pub fn grant_reading(
+        self,
+        service: &ServiceName,
+        files: &[&Path],
+    ) -> Result<bool, CommandError> {
+        let mut groups = BTreeSet::new();
+        for file in files {
+            let path = file.canonicalize().map_err(CommandError::local)?;
+            if ["/root", "/home", "/tmp"]
+                .iter()
+                .any(|hidden| path.starts_with(hidden))
+            {
+                return Err(CommandError::invalid(format!(
+                    "Tenure's units cannot see {}. Move the file to a directory below /etc",
+                    path.display()
+                )));
+            }
+            for step in path.ancestors().chain(file.ancestors()) {
+                let found = step.metadata().map_err(CommandError::local)?;
+                let for_others = if found.is_dir() { 0o001 } else { 0o004 };
+                if found.mode() & for_others != 0 || found.uid() == self.user {
+                    continue;
+                }
+                if found.gid() == 0 || found.mode() & (for_others << 3) == 0 {
+                    return Err(CommandError::invalid(format!(
+                        "the agent would be unable to read {0}. Give it the group of the database, and run `chmod g+rX {0}`",
+                        step.display()
+                    )));
+                }
+                groups.insert(found.gid());
+            }
+        }
+        if groups.is_empty() {
+            return Ok(false);
+        }
+        let text = format!(
+            "[Service]\nSupplementaryGroups={}\n",
+            wording::join(&Vec::from_iter(groups), " ")
+        );
+        let mut changed = false;
+        for unit in ["tenure-agent.service", "tenure-proxy.service"] {
+            changed |= self.named_drop_in(unit, &tls_drop_in_name(service), &text)?;
+        }
+        Ok(changed)
+    }
+
     pub fn helper_socket(service: &ServiceName) -> String {
         format!("/run/tenure-helper/{service}")
     }
@@ -151,7 +214,7 @@ impl Units {
         changed |= self.drop_in(
             "tenure-agent.service",
             service,
-            &format!("[Unit]\nWants={socket}\nAfter={unit}\n"),
+            &format!("[Unit]\nWants={socket}\n"),
         )?;
         changed |= self.start(&socket)?;
         if let Some(login) = &setup.login {
@@ -160,8 +223,12 @@ impl Units {
         if let Some(drop_in) = &setup.drop_in {
             changed |= self.drop_in(unit, service, drop_in)?;
         }
-        if let Some(file) = (part.read_only_file)(unit) {
-            changed |= write(&file.path, file.text, PUBLIC)?;
+        // The agent has the helper write this file when the service starts. Any earlier, a restart
+        // would leave the primary read-only for good.
+        let option_file = (part.read_only_file)(unit);
+        if let Some(directory) = option_file.as_ref().and_then(|file| file.path.parent()) {
+            let text = format!("[Service]\nReadWritePaths=-{}\n", directory.display());
+            changed |= self.drop_in("tenure-helper@.service", service, &text)?;
         }
         // systemd would keep the port of a dead server open, which delays a failover by seconds.
         let activation = unit.replace(".service", ".socket");
@@ -186,7 +253,9 @@ impl Units {
             .flatten()
             .map(|entry| entry.path())
         {
-            if fs::remove_file(directory.join(drop_in_name(service))).is_ok() {
+            let names = [drop_in_name(service), tls_drop_in_name(service)];
+            let removed = names.map(|name| fs::remove_file(directory.join(name)).is_ok());
+            if removed.contains(&true) {
                 let _has_others = fs::remove_dir(directory);
             }
         }
@@ -200,9 +269,11 @@ impl Units {
     }
 
     fn drop_in(self, unit: &str, service: &ServiceName, text: &str) -> Result<bool, CommandError> {
-        let file = Path::new(DROP_INS)
-            .join(format!("{unit}.d"))
-            .join(drop_in_name(service));
+        self.named_drop_in(unit, &drop_in_name(service), text)
+    }
+
+    fn named_drop_in(self, unit: &str, name: &str, text: &str) -> Result<bool, CommandError> {
+        let file = Path::new(DROP_INS).join(format!("{unit}.d")).join(name);
         let changed = write(&file, text, PUBLIC)?;
         if changed {
             self.systemctl(&["daemon-reload"])?;
@@ -227,6 +298,10 @@ impl Home {
 
 fn drop_in_name(service: &ServiceName) -> String {
     format!("tenure-adopt-{service}.conf")
+}
+
+fn tls_drop_in_name(service: &ServiceName) -> String {
+    format!("tenure-adopt-{service}.tls.conf")
 }
 
 /// A file of a service in the directory of the configuration.

@@ -33,7 +33,7 @@ async fn deployment() -> Deployment {
     deployment.paste([1], "tenure status --wait").await;
     deployment.follow(section("Before anything happens")).await;
     deployment
-        .paste([1], "tenure cluster plan topology.toml")
+        .paste([1], "tenure cluster apply --dry-run topology.toml")
         .await;
     deployment
 }

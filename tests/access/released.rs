@@ -134,7 +134,7 @@ async fn a_server_an_agent_and_its_storage_nodes_go_on_with_released_files() {
         tenure server > server.log 2>&1 &
         until tenure raft move 1 --raft 10.0.0.1:7401 --api 10.0.0.1:7400; do sleep 0.05; done
         tenure cluster export | grep 'weight = 77'
-        for file in topology.toml "$FROZEN/topology.toml"; do tenure cluster plan "$file" > /dev/null || [ $? = 1 ]; done
+        for file in topology.toml "$FROZEN/topology.toml"; do tenure cluster apply --dry-run "$file" > /dev/null || [ $? = 1 ]; done
         tenure history | grep 'user ann'
         until tenure copies get greeting - --service files | grep -x hello; do sleep 0.05; done
         until git -c http.sslVerify=false -c http.sslCert=credentials.pem clone https://10.0.0.1:7441/app.git; do sleep 0.05; done

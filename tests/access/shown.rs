@@ -52,7 +52,7 @@ const BACK_TO_HEALTHY: &str = r#"
 for node in db-1 db-2 db-3; do tenure node activate $node || true; tenure node unpin $node || true; done
 tenure resume redis-server || true
 tenure service set redis-server mode=strict outage=0s lease=0s best_survivor=true
-tenure service ack redis-server || true
+tenure service review redis-server || true
 tenure status --wait
 tenure primary redis-server | grep db-1 || tenure switchover redis-server --to db-1
 tenure status --wait"#;

@@ -57,7 +57,7 @@ pub async fn run(deployment: &Deployment) -> Result<Infallible, Error> {
     // `status` warns until a person has seen a failover.
     for (service, summary) in &story.after {
         if primary_of(summary).is_some() {
-            client.ops().acknowledge(service, None).await?;
+            client.ops().review(service, None).await?;
         }
     }
     invite(deployment, &story.after);

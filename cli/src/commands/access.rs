@@ -30,11 +30,21 @@ pub struct InviteArgs {
 #[derive(Debug, Subcommand)]
 enum Invitee {
     /// Create a join token for servers; each becomes a voter once it runs
-    #[command(after_help = "Example:\n  tenure invite server --uses 2")]
+    #[command(after_help = "\
+With --replace, the command removes the server of a dead machine, and prints the command for its successor. That
+machine joins as a new server, and as the node that the dead one was. The command refuses while Tenure still hears the
+old machine.
+
+Example:
+  tenure invite server --uses 2
+  tenure invite server --replace db-2")]
     Server {
         /// How many servers may join with this join token
         #[arg(long, value_name = "N", default_value_t = 1)]
         uses: u32,
+        /// Replace a dead machine, given by the name of its node or else by the id of its server
+        #[arg(long, value_name = "NODE", conflicts_with = "uses")]
+        replace: Option<NodeName>,
     },
     /// Create a join token for each named node, or one token that several new nodes can share
     #[command(after_help = "\
@@ -167,7 +177,14 @@ fn role(text: &str) -> Result<AccessRole, &'static str> {
 pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, CommandError> {
     let options = |role, name: &str| TokenOptions::new(role, name).with_valid(args.valid);
     let all = match args.whom {
-        Invitee::Server { uses } => vec![options(AccessRole::Server, "").with_uses(uses)],
+        Invitee::Server {
+            replace: Some(machine),
+            ..
+        } => {
+            return super::replace::invite(&machine, options(AccessRole::Server, ""), context)
+                .await;
+        }
+        Invitee::Server { uses, .. } => vec![options(AccessRole::Server, "").with_uses(uses)],
         Invitee::Node {
             names,
             services,

@@ -9,6 +9,18 @@ use tenure_core::Endpoint;
 pub(super) struct Address {
     pub(super) ip: IpAddr,
     name: Option<String>,
+    /// What the others connect to in its place, as through NAT.
+    advertised: Option<Endpoint>,
+}
+
+impl From<IpAddr> for Address {
+    fn from(ip: IpAddr) -> Self {
+        Self {
+            ip,
+            name: None,
+            advertised: None,
+        }
+    }
 }
 
 impl Address {
@@ -23,7 +35,11 @@ impl Address {
         let Some(given) = given else {
             let why = "this machine has no route to the servers. Check the network, or give this machine's address with --address";
             return routed()
-                .map(|ip| Self { ip, name: None })
+                .map(|ip| Self {
+                    ip,
+                    name: None,
+                    advertised: None,
+                })
                 .ok_or_else(|| CommandError::local(why));
         };
         let wrong = |why: &str| {
@@ -50,7 +66,11 @@ impl Address {
             .find(is_usable)
             .ok_or_else(|| wrong("no machine can connect to it"))?;
         if given.parse::<IpAddr>().is_ok() {
-            return Ok(Self { ip, name: None });
+            return Ok(Self {
+                ip,
+                name: None,
+                advertised: None,
+            });
         }
         // Debian's /etc/hosts gives a machine's own name the address 127.0.1.1.
         let ip = match ip.is_loopback() && given != "localhost" {
@@ -62,12 +82,40 @@ impl Address {
         Ok(Self {
             ip,
             name: Some(given.to_owned()),
+            advertised: None,
         })
+    }
+
+    /// The same address, which the others reach at this IP address or host name.
+    pub(super) fn advertising(self, host: Option<&str>) -> Result<Self, CommandError> {
+        let Some(host) = host else {
+            return Ok(self);
+        };
+        let wrong = |why: &dyn std::fmt::Display| {
+            CommandError::invalid(format!(
+                "--advertise {host}: {why}. Give an IP address or a host name, without a port"
+            ))
+        };
+        let text = match host.parse::<IpAddr>() {
+            Ok(ip) if ip.is_unspecified() || ip.is_multicast() => {
+                return Err(wrong(&"no machine can connect to it"));
+            }
+            Ok(ip) => SocketAddr::new(ip, 1).to_string(),
+            Err(_) => format!("{host}:1"),
+        };
+        let advertised = Some(Endpoint::new(&text).map_err(|why| wrong(&why))?);
+        Ok(Self { advertised, ..self })
+    }
+
+    /// What other machines connect to, if that is no address of this machine.
+    pub(super) fn advertised(&self, port: u16) -> Option<String> {
+        Some(format!("{}:{port}", self.advertised.as_ref()?.host()))
     }
 
     /// What other machines connect to.
     pub(super) fn endpoint(&self, port: u16) -> Result<Endpoint, CommandError> {
-        let text = match &self.name {
+        let host = self.advertised.as_ref().map(Endpoint::host);
+        let text = match host.or(self.name.as_deref()) {
             Some(name) => format!("{name}:{port}"),
             None => SocketAddr::new(self.ip, port).to_string(),
         };

@@ -6,7 +6,10 @@
 
 mod find;
 mod machine;
+mod options;
 mod service;
+
+pub(super) use options::AdoptionOptions;
 
 use super::Context;
 use super::check::Checked;
@@ -35,11 +38,12 @@ use tenure_core::{Endpoint, ServiceName, Severity};
 #[derive(Debug, Default, Args)]
 #[command(after_help = "\
 Run this command as root on each database node. It finds the running Redis, Valkey, MariaDB or
-MySQL, and checks that Tenure can manage it. It then adds the database to agent.toml, with a durable
-proxy for Redis. With the package, it also gives the agent the rights that it needs, and starts it.
+MySQL, and checks that Tenure can manage it. It then adds the database to agent.toml, with a proxy that
+leads to the primary. With the package, it also gives the agent the rights that it needs, and starts it.
 
-On a server's machine, the command adds the service too. Once the primary and all its replicas are
-adopted, it starts the service on that primary. The databases keep running throughout.
+On a server's machine, the command adds the service too. Once all instances are adopted, it starts the
+service on the one that the others replicate from, or that alone has data. Until then nothing changes
+in how the databases run or restart.
 
 The password of Redis is read from its usual configuration file. For MariaDB and MySQL, choose a
 password for the agent's account, the same on each node, and pass it with --password-file.
@@ -52,11 +56,9 @@ The exit code is 1 if something must be fixed first. It is always safe to run th
 Example:
   tenure adopt
   tenure adopt --password-file /root/tenure.password
+  tenure adopt --proxy 0.0.0.0:6380 --tls-ca /etc/redis/ca.pem
   tenure adopt --port 6381 --service sessions")]
 pub struct AdoptArgs {
-    /// File with the password that the agent uses to log in to the database; may be /dev/stdin
-    #[arg(long, value_name = "FILE")]
-    password_file: Option<PathBuf>,
     /// Adopt only the database on this port
     #[arg(long)]
     port: Option<u16>,
@@ -69,15 +71,8 @@ pub struct AdoptArgs {
     /// Name of the service that the database belongs to [default: redis-server or mysql-server]
     #[arg(long, value_name = "NAME", requires = "port")]
     service: Option<ServiceName>,
-    /// Port of the durable proxy for Redis [default: the port of Redis plus 1, or else plus 10000]
-    #[arg(long, value_name = "PORT")]
-    proxy_port: Option<u16>,
-    /// Add no proxy; applications must then send WAIT, or a failover can lose their writes
-    #[arg(long, conflicts_with = "proxy_port")]
-    no_proxy: bool,
-    /// Leave it to `tenure service start` to name the first primary
-    #[arg(long)]
-    no_start: bool,
+    #[command(flatten)]
+    options: AdoptionOptions,
 }
 
 fn driver_names() -> PossibleValuesParser {
@@ -85,9 +80,9 @@ fn driver_names() -> PossibleValuesParser {
 }
 
 impl AdoptArgs {
-    pub(super) fn with_password(password_file: Option<PathBuf>) -> Self {
+    pub(super) fn with(options: AdoptionOptions) -> Self {
         Self {
-            password_file,
+            options,
             ..Self::default()
         }
     }
@@ -118,7 +113,9 @@ pub(super) async fn run(args: AdoptArgs, context: &Context) -> Result<Exit, Comm
     setup.home.require_rights()?;
     let result = async {
         if !setup.home.agent().exists() {
-            setup.become_node(None, None).await?;
+            setup
+                .become_node(None, None, super::setup::Predecessor::None)
+                .await?;
         }
         all(&args, &mut setup).await
     };
@@ -133,6 +130,7 @@ fn config(setup: &Setup<'_>) -> Result<AgentConfig, CommandError> {
 /// Adopts all stores that the arguments name.
 pub(super) async fn all(args: &AdoptArgs, setup: &mut Setup<'_>) -> Result<(), CommandError> {
     let given = args
+        .options
         .password_file
         .as_deref()
         .map(find::password_in)
@@ -157,7 +155,8 @@ pub(super) async fn all(args: &AdoptArgs, setup: &mut Setup<'_>) -> Result<(), C
         None => find::stores(ip, args.port)?,
     };
     let mut adopted = Vec::new();
-    for candidate in trusted(stores, args, setup).await? {
+    let candidates = trusted(stores, args, setup).await?;
+    for candidate in unambiguous(candidates, args, setup)? {
         let (driver, address) = (candidate.database.driver, candidate.address);
         let usual = || ServiceName::new(&format!("{driver}-server")).map_err(CommandError::invalid);
         let at = InstanceAt {
@@ -165,7 +164,7 @@ pub(super) async fn all(args: &AdoptArgs, setup: &mut Setup<'_>) -> Result<(), C
             endpoint: Endpoint::new(&address.to_string()).map_err(CommandError::invalid)?,
             directory: config(setup)?.state_dir().join("adopt"),
         };
-        match log_in(&candidate, &at, given.clone(), setup).await? {
+        match log_in(&candidate, &at, given.clone(), &args.options, setup).await? {
             Ok(store) => adopted.extend(one(store, args, setup).await?),
             Err(what) => setup.report.checks.push(Checked::new(
                 Severity::Critical,
@@ -221,6 +220,48 @@ async fn trusted(
         Checked::new(severity, format!("port {}", address.port()), why)
     };
     setup.report.checks.extend(refused.into_iter().map(finding));
+    Ok(candidates)
+}
+
+/// The stores whose service is known. Of several new ones of one kind, none is taken for the one
+/// with the usual name, because the other machines might choose another.
+fn unambiguous(
+    mut candidates: Vec<Candidate>,
+    args: &AdoptArgs,
+    setup: &mut Setup<'_>,
+) -> Result<Vec<Candidate>, CommandError> {
+    let config = config(setup)?;
+    let listed = |candidate: &Candidate| {
+        config.service_at(&Endpoint::new(&candidate.address.to_string()).ok()?)
+    };
+    for candidate in &candidates {
+        if let Some((listed, wanted)) = listed(candidate).zip(args.service.as_ref())
+            && listed != wanted
+        {
+            return Err(CommandError::invalid(format!(
+                "the database on port {} belongs to the service {listed} already. To call it {wanted}, first run `tenure \
+                 service leave {listed}`",
+                candidate.address.port()
+            )));
+        }
+    }
+    let new = candidates
+        .iter()
+        .filter(|candidate| listed(candidate).is_none());
+    let new = Vec::from_iter(new.map(|candidate| candidate.database.driver));
+    candidates.retain(|candidate| {
+        let alike = new.iter().filter(|driver| **driver == candidate.database.driver);
+        let is_clear = listed(candidate).is_some() || alike.count() == 1;
+        if !is_clear {
+            let port = candidate.address.port();
+            let what = format!(
+                "this machine has several databases of this kind, and each needs a service of its own. Run `tenure adopt \
+                 --port {port} --service NAME`"
+            );
+            setup.report.checks.push(Checked::new(Severity::Critical, format!("port {port}"), what));
+        }
+        is_clear
+    });
     Ok(candidates)
 }
 
@@ -290,17 +331,16 @@ async fn one(
                 saved.display().to_string().into(),
             );
         }
-        let has_proxy = store.database.has_proxy && !args.no_proxy;
-        if has_proxy {
-            machine::add_proxy(&store, args.proxy_port, &mut file)?;
+        machine::add_tls(&store, &args.options, &mut file, setup)?;
+        if !args.options.no_proxy {
+            machine::add_proxy(&store, args.options.proxy, &mut file)?;
         }
         machine::prepare(&mut store, &mut file, setup).await?;
+        let with = match file.proxy(&store.service) {
+            Some(listen) => format!(", with a proxy at {listen}"),
+            None => String::new(),
+        };
         if file.save()? {
-            let with = if has_proxy {
-                ", with a durable proxy"
-            } else {
-                ""
-            };
             setup.report.changed(format!(
                 "Added {} to {}{with}.",
                 store.service,
@@ -347,6 +387,7 @@ async fn log_in(
     }: &Candidate,
     at: &InstanceAt,
     given: Option<String>,
+    options: &AdoptionOptions,
     setup: &Setup<'_>,
 ) -> Result<Result<Store, String>, CommandError> {
     let config = config(setup)?;
@@ -354,35 +395,43 @@ async fn log_in(
     let service = listed.unwrap_or(&at.service);
     let saved = find::password_in(&password_file(service, setup)).ok();
     let mut logins = Vec::new();
-    if listed.is_some() {
+    let tls = options.tls()?.into_iter();
+    let tls = toml::Table::from_iter(tls.map(|(key, value)| (key.to_owned(), value.into())));
+    if listed.is_some() && tls.is_empty() {
         let own = Launch::new(config.clone())
             .tools()
             .map_err(CommandError::invalid)?
             .remove(service);
         logins.extend(own.map(|tools| (tools, saved.clone())));
-    } else if config.services().any(|configured| configured.0 == service) {
+    } else if listed.is_none() && config.services().any(|configured| configured.0 == service) {
         return Ok(Err(format!(
             "agent.toml already has another instance of {service}. Adopt this one under another name, with --port and \
              --service"
         )));
     }
     // A password that this command has saved earlier may have changed since.
-    if listed.is_none() || saved.is_some() {
+    if listed.is_none() || saved.is_some() || !tls.is_empty() {
         let mut known = Vec::from_iter(given.into_iter().chain(saved).map(Some));
         if let AgentAccount::Existing { passwords } = database.machine.account {
             known.extend(
                 passwords()
                     .into_iter()
                     .map(Some)
-                    .chain(listed.is_none().then_some(None)),
+                    .chain((listed.is_none() || !tls.is_empty()).then_some(None)),
             );
         }
         for password in known {
             let settings = password
                 .iter()
                 .map(|password| ("password".to_owned(), password.as_str().into()))
+                .chain((!tls.is_empty()).then(|| ("tls".to_owned(), tls.clone().into())))
                 .collect();
             let tools = driver::tools(drivers::STORES, database.driver, at.clone(), settings);
+            if let Err(why) = &tools
+                && !tls.is_empty()
+            {
+                return Ok(Err(why.to_string()));
+            }
             logins.extend(tools.ok().flatten().map(|tools| (tools, password)));
         }
     }

@@ -36,11 +36,6 @@ Example:
         #[command(flatten)]
         expected: Expected,
     },
-    /// Show what `cluster apply` would change, without changing anything
-    #[command(
-        after_help = "The exit code is 0 if the cluster matches the file, and 1 if it does not.\n\nExample:\n  tenure cluster plan topology.toml"
-    )]
-    Plan(TopologyArgs),
     /// Change the cluster's nodes, services and instances to match a topology file
     #[command(after_help = "\
 Up to 4096 steps are applied atomically, and a larger plan is applied in several batches. A key that
@@ -49,7 +44,10 @@ the file leaves out is reset to its default.
 A running agent registers its instances again with the endpoints in its agent.toml, so change those
 endpoints there.
 
+With --dry-run, the exit code is 0 if the cluster matches the file, and 1 if it does not.
+
 Example:
+  tenure cluster apply --dry-run topology.toml
   tenure cluster apply topology.toml --yes")]
     Apply {
         #[command(flatten)]
@@ -57,6 +55,9 @@ Example:
         /// Apply without asking
         #[arg(short, long)]
         yes: bool,
+        /// Only show what would change
+        #[arg(long, conflicts_with = "yes")]
+        dry_run: bool,
     },
     /// Print the nodes, services and instances as a topology file
     #[command(after_help = "Example:\n  tenure cluster export > topology.toml")]
@@ -78,7 +79,7 @@ The exit code is 1 if a server does not answer, or if a server or agent is older
 Example:
   tenure cluster finalize")]
     Finalize,
-    /// Let a recovery go on where Tenure has no proof, or acknowledge one that it made by itself
+    /// Let a recovery go on where Tenure has no proof, or confirm one that it made by itself
     #[command(after_help = "\
 Run this command only when `tenure status` asks for it. A restored server then stops waiting for the
 agents that do not answer, so make sure first that they and the old servers are gone for good.
@@ -125,12 +126,12 @@ pub(super) async fn run(command: ClusterCommand, context: &Context) -> Result<Ex
             let ops = context.ops().await?;
             context.done(&ops.set_cluster(&wanted.values, expected.given()).await?)
         }
-        ClusterCommand::Plan(wanted) => {
+        ClusterCommand::Apply { wanted, dry_run: true, .. } => {
             let plan = plan(&wanted, context).await?;
             context.out.show(&plan, || describe(&plan))?;
             Ok(Exit::ok_if(plan.steps.is_empty() && plan.blockers.is_empty()))
         }
-        ClusterCommand::Apply { wanted, yes } => apply(&wanted, yes, context).await,
+        ClusterCommand::Apply { wanted, yes, .. } => apply(&wanted, yes, context).await,
         ClusterCommand::Export => {
             let text = context.ops().await?.export().await?;
             context
@@ -252,7 +253,7 @@ async fn apply(wanted: &TopologyArgs, yes: bool, context: &Context) -> Result<Ex
     {
         return Err(match plan.revision {
             Some(_) => {
-                why.and("The first steps were applied. `tenure cluster plan` shows what is left.")
+                why.and("The first steps were applied. `tenure cluster apply --dry-run` shows what is left.")
             }
             None if why.shown.kind == OpsErrorKind::OutcomeUnknown => why,
             None => why.and("None of the steps was applied."),

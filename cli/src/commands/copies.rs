@@ -62,7 +62,7 @@ Example:
         /// Name of the item
         item: ItemName,
         #[command(flatten)]
-        of: OfService,
+        of: OfCopies,
         /// Zone of the reader; its copies come first
         #[arg(long)]
         zone: Option<Zone>,
@@ -100,7 +100,7 @@ Example:
 
 /// The service of the items.
 #[derive(Debug, Args)]
-pub struct OfService {
+pub struct OfCopies {
     /// Name of the service; needed only when several services keep copies of items
     #[arg(long)]
     service: Option<ServiceName>,
@@ -113,7 +113,7 @@ pub struct ListArgs {
     #[arg(value_name = "ITEM", conflicts_with_all = ["after", "under_replicated", "limit"])]
     items: Vec<ItemName>,
     #[command(flatten)]
-    of: OfService,
+    of: OfCopies,
     /// List only the items that lack copies, those with the fewest first
     #[arg(long, conflicts_with = "after")]
     under_replicated: bool,
@@ -132,7 +132,7 @@ pub struct VerifyArgs {
     #[arg(value_name = "ITEM")]
     items: Vec<ItemName>,
     #[command(flatten)]
-    of: OfService,
+    of: OfCopies,
     /// Return at once; `tenure copies status` shows the progress
     #[arg(long)]
     no_wait: bool,
@@ -145,7 +145,7 @@ pub struct VerifyArgs {
 #[derive(Debug, Args)]
 pub struct RebalanceArgs {
     #[command(flatten)]
-    of: OfService,
+    of: OfCopies,
     /// Return at once; `tenure copies status` shows the progress
     #[arg(long)]
     no_wait: bool,
@@ -391,7 +391,7 @@ async fn rebalance(args: RebalanceArgs, context: &Context) -> Result<Exit, Comma
     Ok(Exit::ok_if(has_ended || !waits))
 }
 
-async fn dry_run(of: OfService, context: &Context) -> Result<Exit, CommandError> {
+async fn dry_run(of: OfCopies, context: &Context) -> Result<Exit, CommandError> {
     let ops = context.ops().await?;
     let shown = ops.rebalance_dry_run(of.service.as_deref()).await?;
     let plan = &shown.balanced;

@@ -2,8 +2,8 @@
 
 use super::Context;
 use super::address::{self, Address};
-use super::adopt::{self, AdoptArgs};
-use super::setup::Setup;
+use super::adopt::{self, AdoptArgs, AdoptionOptions};
+use super::setup::{Predecessor, Setup};
 use crate::adoption::AdoptionRecord;
 use crate::exit::{CommandError, Exit};
 use crate::home::Home;
@@ -11,15 +11,16 @@ use clap::Args;
 use std::{
     fs,
     io::Write,
-    net::{IpAddr, SocketAddr, TcpListener},
+    net::{SocketAddr, TcpListener},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
 use tenure_agent::AgentConfig;
 use tenure_client::access::{Enrolled, Invitation, JoinDetails, TokenOptions};
+use tenure_client::ops::find_node;
 use tenure_client::{Credentials, Options};
-use tenure_core::NodeName;
 use tenure_core::access::{AccessRole, Principal};
+use tenure_core::{Command, NodeName, Pin, RecordKind, wording};
 use tenure_host::secret;
 use tenure_server::ServerConfig;
 
@@ -38,13 +39,27 @@ struct FurtherArgs {
     /// Make this machine a node, and run `tenure adopt`
     #[arg(long)]
     adopt: bool,
-    /// The password file for `tenure adopt`
-    #[arg(long, value_name = "FILE", requires = "adopt")]
-    password_file: Option<PathBuf>,
     /// Name of the node, if neither the join token nor agent.toml has one [default: the host's
     /// name]
     #[arg(long)]
     name: Option<NodeName>,
+    /// IP address or host name at which other machines reach this one, if that is not one of its
+    /// own, as behind NAT
+    #[arg(long, value_name = "HOST")]
+    advertise: Option<String>,
+    #[command(flatten)]
+    adoption: AdoptionOptions,
+}
+
+impl FurtherArgs {
+    fn check(&self) -> Result<(), CommandError> {
+        if self.adopt || self.adoption == AdoptionOptions::default() {
+            return Ok(());
+        }
+        Err(CommandError::invalid(
+            "the options of the adoption need --adopt",
+        ))
+    }
 }
 
 /// A new cluster.
@@ -62,7 +77,7 @@ Example:
 pub struct InitArgs {
     /// Name of the cluster
     cluster: NodeName,
-    /// IP address or host name at which other machines reach this one
+    /// IP address or host name of this machine, at which other machines reach it
     #[arg(long, value_name = "HOST")]
     address: String,
     /// Port for clients and agents; Raft uses the next port
@@ -77,8 +92,8 @@ pub struct InitArgs {
 #[command(after_help = "\
 The join token determines whether you join as a server, a node or a user. Each gets a credentials
 file. A server also gets a server.toml, and a node gets an agent.toml unless it has one. With the
-package, the command starts them too. If this machine has joined already, nothing changes and the exit
-code is 0.
+package, the command starts them too. If this machine has joined that cluster already, nothing changes
+and the exit code is 0. A token of another cluster is refused.
 
 Other users of this machine can see command arguments, so scripts should pass the token in
 TENURE_JOIN_TOKEN.
@@ -91,32 +106,42 @@ pub struct JoinArgs {
     /// The join token that `tenure invite` printed
     #[arg(env = "TENURE_JOIN_TOKEN", hide_env_values = true)]
     token: String,
-    /// IP address or host name at which other machines reach this one [default: the one on the
-    /// route to the servers]
+    /// IP address or host name of this machine, at which other machines reach it [default: the one
+    /// on the route to the servers]
     #[arg(long, value_name = "HOST")]
     address: Option<String>,
     /// Port on which a server listens for clients [default: 7400], or an agent for other agents
     /// [default: 7421]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..65_535))]
     port: Option<u16>,
-    #[command(flatten)]
-    further: FurtherArgs,
     /// Write the credentials of a user or node to this file, and write no configuration
     #[arg(long, value_name = "FILE", conflicts_with_all = ["node", "adopt"])]
     out: Option<PathBuf>,
     /// Replace the existing credentials of a user or node
     #[arg(long)]
     again: bool,
+    #[command(flatten)]
+    further: FurtherArgs,
+}
+
+impl JoinArgs {
+    fn address(&self, invitation: &Invitation) -> Result<Address, CommandError> {
+        Address::find(self.address.as_deref(), invitation.servers())?
+            .advertising(self.further.advertise.as_deref())
+    }
 }
 
 pub(super) async fn init(args: &InitArgs, context: &Context) -> Result<Exit, CommandError> {
+    args.further.check()?;
     let mut setup = Setup::new(context);
     let result = setup.init(args).await;
     setup.report.finish(result, context)
 }
 
 pub(super) async fn join(args: JoinArgs, context: &Context) -> Result<Exit, CommandError> {
-    let (invitation, mut setup) = (Invitation::parse(&args.token)?, Setup::new(context));
+    args.further.check()?;
+    let invitation = Invitation::parse(&args.token)?.through(&context.global.server);
+    let mut setup = Setup::new(context);
     let result = match invitation.role() {
         AccessRole::Server => setup.join_as_server(&args, &invitation).await,
         AccessRole::Node => setup.join_as_node(&args, &invitation).await,
@@ -130,7 +155,8 @@ pub(super) async fn join(args: JoinArgs, context: &Context) -> Result<Exit, Comm
 impl<'a> Setup<'a> {
     async fn init(&mut self, args: &InitArgs) -> Result<(), CommandError> {
         self.home.require_rights()?;
-        let address = Address::find(Some(&args.address), &[])?;
+        let address = Address::find(Some(&args.address), &[])?
+            .advertising(args.further.advertise.as_deref())?;
         let (raft, api) = (
             address.endpoint(args.port + 1)?,
             address.endpoint(args.port)?,
@@ -178,7 +204,7 @@ impl<'a> Setup<'a> {
             return Ok(());
         }
         self.invite_servers(&args.further).await?;
-        self.go_further(&args.further, address.ip).await
+        self.go_further(&args.further, address).await
     }
 
     /// The token is kept, so that a playbook gets one in each run, and no unused ones pile up.
@@ -204,15 +230,16 @@ impl<'a> Setup<'a> {
             self.report.changed("Created a join token for the other servers. It is valid for an hour; keep it secret.");
         }
         if let Some(token) = token.as_ref().filter(|_| missing > 0) {
-            let flags = match further {
+            let mut flags = match further {
                 FurtherArgs {
-                    password_file: Some(_),
+                    adopt: true,
+                    adoption,
                     ..
-                } => " --adopt --password-file FILE",
-                FurtherArgs { adopt: true, .. } => " --adopt",
-                FurtherArgs { node: true, .. } => " --node",
-                FurtherArgs { .. } => "",
+                } => format!(" --adopt{}", adoption.for_other_machines()),
+                FurtherArgs { node: true, .. } => " --node".to_owned(),
+                FurtherArgs { .. } => String::new(),
             };
+            flags.extend(further.advertise.as_ref().map(|_| " --advertise HOST"));
             self.report
                 .next
                 .push("Next, run this on the other two machines:".to_owned());
@@ -241,9 +268,14 @@ impl<'a> Setup<'a> {
         Ok(())
     }
 
-    async fn go_further(&mut self, further: &FurtherArgs, ip: IpAddr) -> Result<(), CommandError> {
+    async fn go_further(
+        &mut self,
+        further: &FurtherArgs,
+        address: Address,
+    ) -> Result<(), CommandError> {
         if further.node || further.adopt {
-            self.become_node(further.name.as_ref(), Some(ip)).await?;
+            self.become_node(further.name.as_ref(), Some(address), Predecessor::None)
+                .await?;
             self.adopt_or_start(further).await?;
         }
         Ok(())
@@ -251,11 +283,7 @@ impl<'a> Setup<'a> {
 
     async fn adopt_or_start(&mut self, further: &FurtherArgs) -> Result<(), CommandError> {
         if further.adopt {
-            return adopt::all(
-                &AdoptArgs::with_password(further.password_file.clone()),
-                self,
-            )
-            .await;
+            return adopt::all(&AdoptArgs::with(further.adoption.clone()), self).await;
         }
         let next = format!(
             "Run `tenure adopt` to find the databases on this node, or list them under [[services]] in {}.",
@@ -270,7 +298,8 @@ impl<'a> Setup<'a> {
     pub(super) async fn become_node(
         &mut self,
         name: Option<&NodeName>,
-        ip: Option<IpAddr>,
+        address: Option<Address>,
+        predecessor: Predecessor,
     ) -> Result<(), CommandError> {
         let (path, config) = self.node_files()?;
         if config.is_some() && path.exists() {
@@ -285,7 +314,7 @@ impl<'a> Setup<'a> {
                 .filter(|ip| !ip.is_unspecified())
                 .or_else(address::outward)
         };
-        let ip = ip.or_else(of_server).ok_or_else(|| CommandError::invalid(format!(
+        let address = address.or_else(|| of_server().map(Address::from)).ok_or_else(|| CommandError::invalid(format!(
             "{} does not exist, so this machine is not a node yet. Get a join token with `tenure invite node`, and run \
              `tenure join` here first",
             self.home.agent().display()
@@ -301,6 +330,7 @@ impl<'a> Setup<'a> {
             Credentials::load(&path)?
         } else {
             let options = TokenOptions::new(AccessRole::Node, name.as_str())
+                .with_replaces(predecessor == Predecessor::Replaced)
                 .with_valid(self.context.global.time_limit());
             let token = self
                 .context
@@ -314,11 +344,7 @@ impl<'a> Setup<'a> {
                 .await?
                 .credentials
         };
-        self.configure_agent(
-            &credentials,
-            name.as_str(),
-            SocketAddr::new(ip, PLEDGE_PORT),
-        )
+        self.configure_agent(&credentials, name.as_str(), &address, PLEDGE_PORT)
     }
 
     async fn join_as_server(
@@ -337,13 +363,12 @@ impl<'a> Setup<'a> {
             self.home.server(),
             ServerConfig::credentials_file_in(&self.home.data.join("server")),
         );
-        let (address, port) = (
-            Address::find(args.address.as_deref(), invitation.servers())?,
-            args.port.unwrap_or(API_PORT),
-        );
+        let (address, port) = (args.address(invitation)?, args.port.unwrap_or(API_PORT));
         if file.exists() && !path.exists() {
             return Err(has_server(&self.home));
         }
+        let (of_node, _) = self.node_files()?;
+        self.refuse_other_cluster(invitation, &[&path, &of_node])?;
         // An interrupted run may have left the identity.
         if !path.exists() {
             check_server_ports(&address, port)?;
@@ -372,7 +397,75 @@ impl<'a> Setup<'a> {
                 .set_up(format!("server {id} of {cluster}"), file);
         }
         self.start("server")?;
-        self.go_further(&args.further, address.ip).await
+        match invitation.successor_of() {
+            Some(node) => self.take_place_of(node, &args.further, address).await,
+            None => self.go_further(&args.further, address).await,
+        }
+    }
+
+    /// Makes a new server's machine the node that a dead machine was.
+    async fn take_place_of(
+        &mut self,
+        node: &NodeName,
+        further: &FurtherArgs,
+        address: Address,
+    ) -> Result<(), CommandError> {
+        let ops = self.context.ops().await?;
+        // An earlier run of this command may have taken the place already.
+        if !self.node_files()?.0.exists() {
+            super::replace::refuse_takeover(&ops, node).await?;
+        }
+        self.become_node(Some(node), Some(address), Predecessor::Replaced)
+            .await?;
+        let state = ops.state(&[RecordKind::Node, RecordKind::Pin], &[]).await?;
+        // The leader's pin keeps a machine out that has missed changes. This one is new.
+        let pin = state.pins().get(&find_node(&state, &node.into())?.id);
+        self.adopt_or_start(further).await?;
+        if let Some(pin) = pin.filter(|pin| pin.reason.as_str() == Pin::AWAY) {
+            let (node, expected) = (pin.node.into(), pin.modified);
+            ops.client()
+                .admin()
+                .execute(Command::RemovePin { node, expected })
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Without this, a machine in a cluster of its own would report that it has joined already.
+    fn refuse_other_cluster(
+        &self,
+        invitation: &Invitation,
+        files: &[&Path],
+    ) -> Result<(), CommandError> {
+        let earlier = AdoptionRecord::read(&self.home.agent())
+            .ok()
+            .and_then(|record| record.cas);
+        let mut present = files.iter().filter_map(|file| Credentials::load(file).ok());
+        // A server is enough, because the node beside it may wait to join again after a restore.
+        let Some(own) = present
+            .next()
+            .filter(|own| !invitation.is_of_cluster(own, earlier.as_deref()))
+        else {
+            return Ok(());
+        };
+        let remedy = match own.principal() {
+            Principal::Server(_) => format!(
+                "If `tenure init` was run here by mistake, run `tenure service leave --yes`, stop tenure-agent and \
+                 tenure-server, and delete what is in {} and {}. Then run this command again",
+                self.home.config.display(),
+                self.home.data.display()
+            ),
+            Principal::Node(_) | Principal::User(_) => {
+                "To replace those credentials, join with a token for a node or user, and add --again".to_owned()
+            }
+        };
+        Err(CommandError::invalid(format!(
+            "this join token belongs to another cluster, or is older than a rotation of the CA. This machine has joined a \
+             cluster named {} as {}, with servers at {}. {remedy}",
+            own.cluster(),
+            own.principal(),
+            wording::listed(&own.servers())
+        )))
     }
 
     /// The path of the agent's credentials file, and its configuration if it has one.
@@ -403,10 +496,14 @@ impl<'a> Setup<'a> {
         }
         self.home.require_rights()?;
         let (path, config) = self.node_files()?;
+        if !args.again {
+            let of_server = ServerConfig::credentials_file_in(&self.home.data.join("server"));
+            self.refuse_other_cluster(invitation, &[&path, &of_server])?;
+        }
         if !path.exists() || args.again {
-            let ip = Address::find(args.address.as_deref(), invitation.servers())?.ip;
+            let address = args.address(invitation)?;
             if config.is_none() {
-                check_free(&[SocketAddr::new(ip, 0)])?;
+                check_free(&[SocketAddr::new(address.ip, 0)])?;
             }
             let enrolled = self
                 .enrol(
@@ -418,7 +515,8 @@ impl<'a> Setup<'a> {
             self.configure_agent(
                 &enrolled.credentials,
                 &enrolled.name,
-                SocketAddr::new(ip, args.port.unwrap_or(PLEDGE_PORT)),
+                &address,
+                args.port.unwrap_or(PLEDGE_PORT),
             )?;
         } else if config.is_some() {
             self.found(invitation, &path)?;
@@ -437,7 +535,8 @@ impl<'a> Setup<'a> {
         &mut self,
         credentials: &Credentials,
         name: &str,
-        pledges: SocketAddr,
+        address: &Address,
+        pledge_port: u16,
     ) -> Result<(), CommandError> {
         let (file, cluster) = (self.home.agent(), credentials.cluster());
         if !file.exists() {
@@ -446,9 +545,15 @@ impl<'a> Setup<'a> {
                 quoted(&self.home.data.join("agent")),
                 quoted(credentials.path()),
             );
-            let text = format!(
+            let pledges = SocketAddr::new(address.ip, pledge_port);
+            let mut text = format!(
                 "cluster = {cluster:?}\nservers = {servers:?}\nnode = {name:?}\nstate_dir = {state}\n\
                  credentials = {path}\npledge.listen = \"{pledges}\"\n"
+            );
+            text.extend(
+                address
+                    .advertised(pledge_port)
+                    .map(|at| format!("pledge.advertise = \"{at}\"\n")),
             );
             create(&file, &text)?;
         }
@@ -483,6 +588,7 @@ impl<'a> Setup<'a> {
     ) -> Result<(), CommandError> {
         let path = args.out.clone().unwrap_or_else(|| self.home.credentials());
         if path.exists() && !args.again {
+            self.refuse_other_cluster(invitation, &[&path])?;
             return self.found(invitation, &path);
         }
         let Enrolled {
@@ -511,7 +617,9 @@ impl<'a> Setup<'a> {
         place: JoinDetails,
         path: &Path,
     ) -> Result<Enrolled, CommandError> {
-        let options = Options::default().with_deadline(self.context.global.deadline());
+        let options = Options::default()
+            .for_any_distance()
+            .with_deadline(self.context.global.deadline());
         Ok(invitation.join(place, path, options).await?)
     }
 
@@ -564,7 +672,7 @@ fn check_free(addresses: &[SocketAddr]) -> Result<(), CommandError> {
         TcpListener::bind(address).map(drop).map_err(|why| {
             CommandError::invalid(format!(
                 "this machine cannot listen at {address}: {why}. Give one of its own addresses with \
-                 --address, and a free port with --port"
+                 --address, and a free port with --port. If others reach it at another address, give that with --advertise"
             ))
         })
     })

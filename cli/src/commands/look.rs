@@ -2,13 +2,13 @@
 
 use super::{Context, status};
 use crate::{
-    args::OfNode,
+    args::OfService,
     exit::{CommandError, Exit},
     output::{Out, dash, escape, lines, remark},
 };
-use clap::{Args, Subcommand};
+use clap::{Args, ValueEnum};
 use tenure_client::ops::{FindingView, ForecastView};
-use tenure_core::{Problem, ServiceName, Severity};
+use tenure_core::{NodeRef, Problem, Severity, Subject, Zone};
 
 /// The service to look up.
 #[derive(Debug, Args)]
@@ -16,12 +16,13 @@ use tenure_core::{Problem, ServiceName, Severity};
     after_help = "The exit code is 0 if the primary takes writes, 2 if it takes none or there is no primary, and 3 if that is\nunknown.\n\nExample:\n  tenure primary redis-server"
 )]
 pub struct PrimaryArgs {
-    /// Name of the service
-    service: ServiceName,
+    #[command(flatten)]
+    of: OfService,
 }
 
 pub(super) async fn primary(args: PrimaryArgs, context: &Context) -> Result<Exit, CommandError> {
-    let reply = context.ops().await?.primary(&args.service).await?;
+    let ops = context.ops().await?;
+    let reply = ops.primary(&args.of.name(&ops).await?).await?;
     let now = &reply.answer;
     // The endpoint comes first, because scripts cut it out.
     context.out.show(&reply, || match &now.primary {
@@ -44,6 +45,7 @@ pub(super) async fn primary(args: PrimaryArgs, context: &Context) -> Result<Exit
         ));
     }
     Ok(match reply.status {
+        Severity::Ok | Severity::Warning if now.primary.is_none() => Severity::Critical.into(),
         Severity::Ok | Severity::Warning => Exit::Ok,
         severity @ (Severity::Unknown | Severity::Critical) => severity.into(),
     })
@@ -52,43 +54,58 @@ pub(super) async fn primary(args: PrimaryArgs, context: &Context) -> Result<Exit
 /// The service to explain.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The first line says what Tenure is doing about the service, or why it does nothing. The service's other problems
-follow, and then what Tenure knows about each instance.
+The output begins with the cause of each problem, and says what Tenure is doing about the service or why it does
+nothing. What Tenure knows about each instance follows.
 
 The exit code is 0 for OK, 1 for WARNING, 2 for CRITICAL and 3 for UNKNOWN.
 
 Example:
   tenure explain redis-server")]
 pub struct ExplainArgs {
-    /// Name of the service
-    service: ServiceName,
+    #[command(flatten)]
+    of: OfService,
 }
 
 pub(super) async fn explain(args: ExplainArgs, context: &Context) -> Result<Exit, CommandError> {
-    let reply = context.ops().await?.explain(&args.service).await?;
-    let why = &reply.answer;
+    let ops = context.ops().await?;
+    let service = args.of.name(&ops).await?;
+    let (reply, status) = tokio::try_join!(ops.explain(&service), ops.status())?;
+    let (why, out, subject) = (&reply.answer, context.out, Subject::from(&service));
+    let mut stories = status.stories;
+    stories.retain(|story| {
+        story
+            .findings()
+            .any(|finding| finding.subject.reason == subject)
+    });
+    let mut messages = Vec::from_iter(stories.iter().map(|story| status::story(out, story)));
+    // These findings say what Tenure does, or why it does not.
+    let is_decision = |finding: &FindingView| {
+        let what = &finding.what.reason;
+        finding.subject.reason == subject
+            && matches!(
+                what,
+                Problem::Blocked(_) | Problem::Unguarded(_) | Problem::NotStarted(_)
+            )
+    };
+    let is_told = stories.iter().any(|story| {
+        let mut in_full = story
+            .findings()
+            .filter(|finding| finding.what.reason.has_own_remedy());
+        is_decision(&story.cause) || in_full.any(is_decision)
+    });
     let code = why.blocker.as_ref().and_then(|blocker| blocker.runbook);
-    let heading = match code {
-        Some(code) => format!("{} [{code}] {}", reply.status, why.sentence()),
-        None => format!("{}: {}", reply.status, why.sentence()),
-    };
-    // These findings would repeat the first line.
-    let is_new = |finding: &&FindingView| {
-        !matches!(
-            finding.what.reason,
-            Problem::Blocked(_) | Problem::Moving(_) | Problem::Unguarded(_)
-        )
-    };
-    let out = context.out;
-    let mut messages = vec![out.paragraph(&heading)];
-    let findings = reply.findings.iter().filter(is_new);
-    messages.extend(findings.map(|finding| status::finding(out, finding)));
+    if !is_told {
+        messages.push(out.paragraph(&match code {
+            Some(code) => format!("{} [{code}] {}", reply.status, why.sentence()),
+            None => format!("{}: {}", reply.status, why.sentence()),
+        }));
+    }
     let mut parts = vec![messages.join("\n")];
     if !why.facts.is_empty() {
         let facts = lines(why.facts.iter().map(|fact| format!("  {fact}")));
         parts.push(format!("What Tenure knows about {}:\n{facts}", why.service));
     }
-    if code.is_some() || messages.len() > 1 {
+    if code.is_some() || !stories.is_empty() {
         parts.push(status::RUNBOOK.to_owned());
     }
     out.show(&reply, || parts.join("\n\n"))?;
@@ -96,59 +113,66 @@ pub(super) async fn explain(args: ExplainArgs, context: &Context) -> Result<Exit
 }
 
 /// What `what-if` assumes to have happened.
-#[derive(Debug, Subcommand)]
-pub enum WhatIfCommand {
-    /// Assume an event on a node
-    #[command(subcommand)]
-    Node(NodeEvent),
-}
+#[derive(Debug, Args)]
+#[command(after_help = "\
+This command changes nothing. It shows who would take over each primary, and what peers and copies would be left. For
+a zone, it also says whether Tenure's servers would keep their quorum.
 
-/// The assumed event on a node.
-#[derive(Debug, Subcommand)]
-pub enum NodeEvent {
-    /// Assume that the node is lost now: show who would take over each primary, and what peers and
-    /// copies are left
-    #[command(after_help = "\
-This command changes nothing. Exit code 0 when another node would take over every primary, 1 when a service
-would stop taking writes, would have too few peers, or could not read an item.
+The exit code is 0 if every service would go on. It is 1 if a service would stop taking writes, would have too few
+peers, or could not read an item, and if the quorum would end or may end.
 
 Example:
-  tenure what-if node lost db-1")]
-    Lost {
-        #[command(flatten)]
-        of: OfNode,
-        /// Also show the facts behind each answer
-        #[arg(short, long)]
-        verbose: bool,
-    },
+  tenure what-if node lost db-1
+  tenure what-if zone lost rack-a")]
+pub struct WhatIfArgs {
+    /// What fails
+    what: Failing,
+    /// What happens to it
+    #[arg(value_parser = ["lost"])]
+    event: String,
+    /// Name of the node or zone; a node can also be given by its id, in the form id:7
+    name: String,
+    /// Also show the facts behind each answer
+    #[arg(short, long)]
+    verbose: bool,
 }
 
-pub(super) async fn what_if(
-    command: WhatIfCommand,
-    context: &Context,
-) -> Result<Exit, CommandError> {
-    let WhatIfCommand::Node(NodeEvent::Lost { of, verbose }) = command;
-    let all = context.ops().await?.what_if_lost(&of.node).await?;
-    let (primaries, others) =
-        all.split_at(all.partition_point(|forecast| forecast.spread.is_none()));
-    let moves = match primaries.is_empty() {
-        true => format!(
-            "{} is not the primary of any service, so no primary would move.",
-            of.node
-        ),
-        false => forecasts(context.out, primaries, verbose),
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Failing {
+    Node,
+    Zone,
+}
+
+pub(super) async fn what_if(args: WhatIfArgs, context: &Context) -> Result<Exit, CommandError> {
+    let (name, out) = (&args.name, context.out);
+    let all = match args.what {
+        Failing::Node => {
+            let node: NodeRef = name.parse().map_err(CommandError::invalid)?;
+            let all = context.ops().await?.what_if_lost(&node).await?;
+            let unmoved =
+                format!("{name} is not the primary of any service, so no primary would move.");
+            out.show(&all, || outcomes(out, &all, name, &unmoved, args.verbose))?;
+            all
+        }
+        Failing::Zone => {
+            let zone = Zone::new(name).map_err(CommandError::invalid)?;
+            let view = context.ops().await?.what_if_zone_lost(&zone).await?;
+            let (lost, quorum) = (
+                format!("zone {zone}"),
+                out.paragraph(&view.quorum.to_string()),
+            );
+            let unmoved = format!("No primary is in {lost}, so none would move.");
+            let services = outcomes(out, &view.services, &lost, &unmoved, args.verbose);
+            out.show(&view, || match view.quorum.lasts() {
+                true => format!("{quorum}\n\n{services}"),
+                false => format!("{quorum}\n\nWith a quorum, this would happen:\n\n{services}"),
+            })?;
+            if !view.quorum.lasts() {
+                return Ok(Exit::Warning);
+            }
+            view.services
+        }
     };
-    let left = others.iter().filter_map(|forecast| {
-        Some(format!(
-            "{} without {}: {}",
-            forecast.service,
-            of.node,
-            forecast.spread.as_ref()?
-        ))
-    });
-    context.out.show(&all, || {
-        Vec::from_iter([moves].into_iter().chain(left.map(|line| escape(&line)))).join("\n\n")
-    })?;
     let serves = |forecast: &ForecastView| {
         forecast.blocker.is_none()
             && forecast
@@ -157,6 +181,24 @@ pub(super) async fn what_if(
                 .is_none_or(|spread| spread.serves())
     };
     Ok(Exit::ok_if(all.iter().all(serves)))
+}
+
+/// What the loss of `lost` would do to each service. `unmoved` is the text if no primary is hit.
+fn outcomes(out: Out, all: &[ForecastView], lost: &str, unmoved: &str, verbose: bool) -> String {
+    let (primaries, others) =
+        all.split_at(all.partition_point(|forecast| forecast.spread.is_none()));
+    let moves = match primaries.is_empty() {
+        true => escape(unmoved),
+        false => forecasts(out, primaries, verbose),
+    };
+    let left = others.iter().filter_map(|forecast| {
+        let spread = forecast.spread.as_ref()?;
+        Some(escape(&format!(
+            "{} without {lost}: {spread}",
+            forecast.service
+        )))
+    });
+    Vec::from_iter([moves].into_iter().chain(left)).join("\n\n")
 }
 
 fn forecasts(out: Out, all: &[ForecastView], verbose: bool) -> String {

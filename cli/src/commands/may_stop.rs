@@ -13,8 +13,8 @@ use tenure_core::{NodeRef, ServerId};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Without --node and --id, this command asks about the server and the agent of this machine. By
-default, a primary on the node is moved when its agent stops. The answer reserves nothing, so stop
-one machine at a time.
+default, a primary on the node is moved when its agent stops. The answer reserves nothing.
+To let machines take turns, use `tenure node patch`.
 
 The exit code is 0 if the servers would keep their quorum and every service would keep working. It
 is 1 if they would not or if that is uncertain, and 3 if no server answers.
@@ -55,7 +55,7 @@ pub(super) async fn run(args: MayStopArgs, context: &Context) -> Result<Exit, Co
     Ok(Exit::ok_if(view.may_stop))
 }
 
-fn of_this_machine() -> Result<(Option<ServerId>, Option<NodeRef>), CommandError> {
+pub(super) fn of_this_machine() -> Result<(Option<ServerId>, Option<NodeRef>), CommandError> {
     let home = Home::find();
     let there = |file: std::path::PathBuf| file.exists().then_some(file);
     let server = there(home.server()).map(|file| tenure_server::ServerConfig::load(&file));

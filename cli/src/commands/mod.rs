@@ -19,10 +19,12 @@ mod manual;
 mod may_stop;
 mod move_primary;
 mod node;
+mod patch;
 mod pause;
 mod raft;
 mod receipts;
 mod rehearse;
+mod replace;
 mod reseed;
 mod server;
 mod service;
@@ -91,14 +93,14 @@ const GROUPS: [(&str, &str); 4] = [
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Show the health of the cluster, with its primaries, servers and problems
+    #[command(alias = "list")]
     Status(status::StatusArgs),
     /// Print the address of a service's primary
     Primary(look::PrimaryArgs),
     /// Explain what Tenure is doing about a service, or why a failover is blocked
     Explain(look::ExplainArgs),
-    /// Predict what would happen if a node failed now
-    #[command(subcommand)]
-    WhatIf(look::WhatIfCommand),
+    /// Predict what would happen if a node or a zone failed now
+    WhatIf(look::WhatIfArgs),
     /// Show the record of each failover and switchover
     Receipts(receipts::ReceiptsArgs),
     /// Show who changed what, newest first
@@ -124,10 +126,10 @@ enum Command {
     /// Resume automatic failover and repair after a pause
     Resume(pause::ResumeArgs),
 
-    /// List, drain, pin, add and remove nodes (the machines that run your services)
+    /// List, patch, drain, pin, add and remove nodes (the machines that run your services)
     #[command(subcommand, after_help = node::WHICH)]
     Node(node::NodeCommand),
-    /// List, add, start and configure services, and acknowledge failovers
+    /// List, add, start and configure services, and review failovers
     #[command(subcommand)]
     Service(service::ServiceCommand),
     /// Store files and Git repositories with copies on several nodes
@@ -222,7 +224,7 @@ pub async fn run(cli: Cli, context: &Context) -> Result<Exit, CommandError> {
         Command::Status(args) => status::run(args, context).await,
         Command::Primary(args) => look::primary(args, context).await,
         Command::Explain(args) => look::explain(args, context).await,
-        Command::WhatIf(command) => look::what_if(command, context).await,
+        Command::WhatIf(args) => look::what_if(args, context).await,
         Command::Receipts(args) => receipts::run(args, context).await,
         Command::History(args) => look::history(args, context).await,
         Command::Watch(args) => watch::run(args, context).await,

@@ -1,13 +1,16 @@
 //! `switchover` and `failover`: an operator moves a primary.
 
-use super::{Context, receipts};
+use super::{Context, cluster::agreed, receipts};
 use crate::{
-    args::ReasonArgs,
+    args::{OfService, ReasonArgs},
     exit::{CommandError, Exit},
-    output::escape,
+    output::{escape, remark},
 };
 use clap::Args;
-use tenure_client::{FailoverOptions, ops::MovedView};
+use tenure_client::{
+    FailoverOptions,
+    ops::{MovedView, Ops, OpsErrorKind},
+};
 use tenure_core::{NodeRef, ServiceName};
 
 /// A working primary, and its new node.
@@ -28,8 +31,8 @@ pub struct SwitchoverArgs {
 
 #[derive(Debug, Args)]
 struct Move {
-    /// Name of the service
-    service: ServiceName,
+    #[command(flatten)]
+    service: OfService,
     /// Node of the new primary, by its name or its id in the form id:7 [default: the best
     /// candidate]
     #[arg(long, value_name = "NODE")]
@@ -43,7 +46,7 @@ struct Move {
 #[command(after_help = "\
 Tenure normally fails over by itself. Use this command when it does not, such as during a pause or
 when the failover is blocked. `tenure explain SERVICE` says why. To move a working primary, use
-`tenure switchover`.
+`tenure switchover`. This command asks before it replaces a primary that takes writes.
 
 To prevent a split brain, Tenure first fences the old primary. It waits until the primary's agent
 confirms that writes have stopped, or until the primary's lease expires. No acknowledged write is
@@ -64,6 +67,9 @@ pub struct FailoverArgs {
     /// brain
     #[arg(long)]
     fenced: bool,
+    /// Replace the primary without asking, even if it takes writes
+    #[arg(short, long)]
+    yes: bool,
 }
 
 pub(super) async fn switchover(
@@ -71,23 +77,50 @@ pub(super) async fn switchover(
     context: &Context,
 ) -> Result<Exit, CommandError> {
     let (Move { service, to, why }, ops) = (args.of, context.ops().await?);
-    tell(&ops.switchover(&service, to, why.reason).await?, context)
+    tell(
+        &ops.switchover(&service.name(&ops).await?, to, why.reason)
+            .await?,
+        context,
+    )
 }
 
 pub(super) async fn failover(args: FailoverArgs, context: &Context) -> Result<Exit, CommandError> {
+    let ops = context.ops().await?;
+    let service = args.of.service.name(&ops).await?;
+    if !args.yes {
+        ask_if_healthy(&ops, &service).await?;
+    }
     let options = FailoverOptions::default()
         .with_to(args.of.to)
         .with_accept_loss(args.accept_loss)
         .with_fenced(args.fenced)
         .with_reason(args.of.why.reason);
-    tell(
-        &context
-            .ops()
-            .await?
-            .failover(&args.of.service, options)
-            .await?,
-        context,
-    )
+    tell(&ops.failover(&service, options).await?, context)
+}
+
+/// A health that cannot be read must not hold a failover up. The failover has its own errors.
+async fn ask_if_healthy(ops: &Ops, service: &ServiceName) -> Result<(), CommandError> {
+    let healthy = ops
+        .primary(service)
+        .await
+        .ok()
+        .filter(|reply| reply.serving);
+    let Some(primary) = healthy.and_then(|reply| reply.answer.primary) else {
+        return Ok(());
+    };
+    let advice = format!(
+        "{} is the primary of {service}, and takes writes. A failover would fence it, so its clients would see errors. \
+         `tenure switchover {service}` moves it with only a short pause.",
+        primary.node
+    );
+    remark(&advice);
+    match agreed("the failover")? {
+        true => Ok(()),
+        false => Err(CommandError::new(
+            OpsErrorKind::Refused,
+            "the failover was not confirmed, so nothing has changed",
+        )),
+    }
 }
 
 /// Makes a sentence of a clause that does not begin with a name.

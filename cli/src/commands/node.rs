@@ -22,7 +22,8 @@ There are three ways to take a node out of use:
   pin NODE down     moves nothing, but gives the node no new primaries
   drain NODE        also moves its primaries and copies away, and send it no new requests; its replicas keep running
   maintenance NODE  moves its primaries away, and raises no alarm while the node is off
-`unpin` removes a pin, and `activate` ends a drain or maintenance.";
+`unpin` removes a pin, and `activate` ends a drain or maintenance. For a reboot or a restart, use
+`tenure node patch` on the machine itself.";
 
 /// The commands of `node`.
 #[derive(Debug, Subcommand)]
@@ -59,6 +60,9 @@ you run `tenure node activate`.
 Example:
   tenure node maintenance db-1 --reason 'new disks'")]
     Maintenance(LifecycleArgs),
+    /// Reboot this machine or restart its database, when the cluster can do without it
+    #[command(alias = "restart", alias = "reboot")]
+    Patch(super::patch::PatchArgs),
     /// Put a node into use, such as after a drain or maintenance
     #[command(after_help = "Example:\n  tenure node activate db-1")]
     Activate(LifecycleArgs),
@@ -146,6 +150,7 @@ pub(super) async fn run(command: NodeCommand, context: &Context) -> Result<Exit,
         }
         NodeCommand::Drain(args) => lifecycle::drain(args, context).await,
         NodeCommand::Maintenance(args) => lifecycle::maintenance(args, context).await,
+        NodeCommand::Patch(args) => super::patch::run(args, context).await,
         NodeCommand::Activate(args) => lifecycle::activate(args, context).await,
         NodeCommand::Remove(args) => lifecycle::remove(args, context).await,
         NodeCommand::Pin {

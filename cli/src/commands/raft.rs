@@ -1,6 +1,6 @@
 //! `raft`: the servers and their log.
 
-use super::{Context, status::findings};
+use super::{Context, status::stories};
 use crate::{
     exit::{CommandError, Exit},
     output::{Out, dash},
@@ -159,7 +159,7 @@ fn logs(out: Out, status: &StatusView) -> String {
             dash(server.pid),
         ]
     });
-    format!("{table}\n\n{}", findings(out, &status.findings))
+    format!("{table}\n\n{}", stories(out, &status.stories))
 }
 
 fn worded(comparison: DigestComparison) -> (Severity, &'static str) {

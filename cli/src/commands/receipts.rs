@@ -108,9 +108,9 @@ pub(super) fn body(view: &ReceiptView) -> String {
     let evidence = account.evidence.iter().filter(is_new);
     lines.extend(labelled("evidence", evidence.map(ToString::to_string)));
     lines.extend(labelled("timeline", timeline(view).into_iter()));
-    if !view.acknowledged && (account.cause.is_failover() || view.record.is_open()) {
+    if !view.reviewed && (account.cause.is_failover() || view.record.is_open()) {
         let ack = format!(
-            "When you have read this, run `tenure service ack {}`.",
+            "When you have read this, run `tenure service review {}`.",
             view.service
         );
         lines.push(("next step", ack));
@@ -308,7 +308,7 @@ mod tests {
                 old_primary: Position::Unknown,
             },
             stamp: Timestamp(951_782_399_999),
-            acknowledged: false,
+            reviewed: false,
             amended: false,
             returned: None,
         }
@@ -332,7 +332,7 @@ redis-server failed over from db-1 to db-2 at 2000-02-28T23:59:59Z (epoch 5), be
                1013 ms  the candidates have reported their positions
                1016 ms  the servers have agreed on db-2
                1024 ms  db-2 serves as primary
-  next step    When you have read this, run `tenure service ack redis-server`.";
+  next step    When you have read this, run `tenure service review redis-server`.";
         assert_eq!(shown(&failover()), wanted);
         let outage = outage(&failover()).unwrap();
         let served = "the new primary served 1 s after the last sign of life of the old one";

@@ -42,8 +42,8 @@ Example:
   tenure rehearse redis-server
   tenure rehearse mysql-server --failover")]
 pub struct RehearseArgs {
-    /// Name of the service
-    service: ServiceName,
+    #[command(flatten)]
+    of: crate::args::OfService,
     /// Rehearse a failover instead of a switchover; this fences the primary, so clients see errors
     #[arg(long)]
     failover: bool,
@@ -65,13 +65,14 @@ struct Prober {
 
 pub(super) async fn run(args: RehearseArgs, context: &Context) -> Result<Exit, CommandError> {
     let ops = context.ops().await?;
+    let service = args.of.name(&ops).await?;
     let kind = if args.failover {
         RehearsalKind::Failover
     } else {
         RehearsalKind::Switchover
     };
-    let rehearse = async || ops.rehearse(&args.service, kind).await;
-    let view = match Prober::start(&ops, &args.service).await? {
+    let rehearse = async || ops.rehearse(&service, kind).await;
+    let view = match Prober::start(&ops, &service).await? {
         None => {
             let mut view = rehearse().await?;
             view.summary.push(

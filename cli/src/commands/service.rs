@@ -2,7 +2,7 @@
 
 use super::{Context, cluster::keys, instance, manual, reseed, status};
 use crate::{
-    args::{Expected, Values},
+    args::{Expected, OfService, Values},
     exit::{CommandError, Exit},
     output::{Out, dash, escape, lines, remark},
 };
@@ -23,14 +23,14 @@ pub enum ServiceCommand {
     /// Show one service, its policy and its instances
     #[command(after_help = "Example:\n  tenure service show redis-server")]
     Show {
-        /// Name of the service
-        service: ServiceName,
+        #[command(flatten)]
+        service: OfService,
     },
     /// Give the databases back with plain replication, so that you can remove Tenure
     Leave(super::leave::LeaveArgs),
-    /// Acknowledge a failover, which clears its warning and allows the next automatic one
+    /// Mark a failover as reviewed, which clears its warning
     #[command(after_help = "\
-After a failover, `tenure status` warns until an operator acknowledges it. Read the receipt first
+After a failover, `tenure status` warns until an operator has reviewed it. Read the receipt first
 with `tenure receipts SERVICE`.
 
 To keep the primary from bouncing between machines, Tenure also limits automatic failovers for a
@@ -39,11 +39,12 @@ crashed, if nothing is lost and the same node has not already failed as primary 
 This command ends the limit early.
 
 Example:
-  tenure service ack redis-server")]
-    Ack {
-        /// Name of the service
-        service: ServiceName,
-        /// Acknowledge failovers up to this epoch [default: all]
+  tenure service review redis-server")]
+    #[command(alias = "ack")]
+    Review {
+        #[command(flatten)]
+        service: OfService,
+        /// Review failovers up to this epoch [default: all]
         #[arg(long)]
         epoch: Option<u64>,
     },
@@ -57,7 +58,7 @@ Example:
     },
     /// Choose the first primary of a service, and wait until the service can fail over
     #[command(after_help = "\
-Tenure never chooses the first primary, because only you know which instance has your data. The
+`tenure adopt` starts a service by itself if it is clear which instance has your data. The
 other instances become its replicas. One that is not its replica yet loses its own data.
 
 The command waits for the agents and replicas, for at most --deadline. If the service still has a
@@ -66,8 +67,8 @@ problem then, the exit code is 1. It is safe to run the command again.
 Example:
   tenure service start redis-server --on db-1")]
     Start {
-        /// Name of the service
-        service: ServiceName,
+        #[command(flatten)]
+        service: OfService,
         /// The node that has your data, by its name or its id in the form id:7
         #[arg(long, value_name = "NODE")]
         on: NodeRef,
@@ -123,16 +124,16 @@ pub(super) async fn run(command: ServiceCommand, context: &Context) -> Result<Ex
             out.show(&all, || table(out, &all)).map(|()| Exit::Ok)
         }
         ServiceCommand::Show { service } => {
-            let shown = context.ops().await?.service(&service).await?;
+            let ops = context.ops().await?;
+            let shown = ops.service(&service.name(&ops).await?).await?;
             out.show(&shown, || describe(out, &shown))
                 .map(|()| Exit::Ok)
         }
         ServiceCommand::Leave(args) => super::handed_over(super::leave::run(args, context).await),
-        ServiceCommand::Ack { service, epoch } => {
-            let done = context
-                .ops()
-                .await?
-                .acknowledge(&service, epoch.map(Epoch))
+        ServiceCommand::Review { service, epoch } => {
+            let ops = context.ops().await?;
+            let done = ops
+                .review(&service.name(&ops).await?, epoch.map(Epoch))
                 .await?;
             out.show(&done, || done.what.clone()).map(|()| Exit::Ok)
         }
@@ -144,7 +145,10 @@ pub(super) async fn run(command: ServiceCommand, context: &Context) -> Result<Ex
             service,
             on,
             accept_loss,
-        } => start(&service, &on, accept_loss, context).await,
+        } => {
+            let service = service.name(&context.ops().await?).await?;
+            start(&service, &on, accept_loss, context).await
+        }
         ServiceCommand::Reseed(args) => reseed::run(args, context).await,
         ServiceCommand::Set {
             service,
@@ -227,7 +231,7 @@ fn table(out: Out, all: &[ListedService]) -> String {
         "kind",
         "primary",
         "epoch",
-        "in sync",
+        "replicas in sync",
         "syncing",
         "instances",
         "healthy",
@@ -247,7 +251,8 @@ fn table(out: Out, all: &[ListedService]) -> String {
                         .map(|primary| &primary.node),
                 ),
                 dash(now.map(|now| now.epoch)),
-                dash(now.map(|now| now.in_sync.len())),
+                // The record lists the primary too.
+                dash(now.map(|now| now.in_sync.len().saturating_sub(1))),
                 dash(now.map(|now| now.syncing.len())),
                 service.instances.to_string(),
                 healthy.to_string(),

@@ -33,6 +33,14 @@ impl<'a> Setup<'a> {
     }
 }
 
+/// Whether another machine has had a node's name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Predecessor {
+    None,
+    /// Its key ends when this machine joins.
+    Replaced,
+}
+
 #[derive(Default, Serialize)]
 pub(super) struct Report {
     changed: bool,

@@ -6,10 +6,10 @@ use crate::{
     output::{Out, dash, escape},
 };
 use clap::Args;
-use tenure_client::ops::{FindingView, StatusView};
+use tenure_client::ops::{FindingView, StatusView, StoryView};
 use tenure_core::summary::{Duty, ServiceSummary, ServingState, Survival};
 use tenure_core::wording::{counted, join};
-use tenure_core::{Severity, Subject};
+use tenure_core::{Problem, Severity, Subject};
 
 /// A larger deployment would push its problems off the screen.
 const SERVICES_SHOWN: usize = 20;
@@ -24,8 +24,9 @@ pub(super) const RUNBOOK: &str = "Each [code] has a page in the runbook: docs/ru
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Each service has one row, which says who serves, where clients connect, how much redundancy is left, and whether the
-service would survive the loss of any one node now. Tenure tests each primary with real writes. Each problem has a
-code in brackets, which is the name of its page in the runbook.
+service would survive the loss of any one node now. Tenure tests each primary with real writes. Each problem is
+listed by its cause, with what to do about it and what follows from it. The code in brackets names its page in the
+runbook.
 
 The exit code is 0 for OK, 1 for WARNING and 2 for CRITICAL. It is 3 if the health is unknown, or no server answers.
 
@@ -60,13 +61,13 @@ fn text(out: Out, status: &StatusView) -> String {
         heading,
         services(out, status),
         servers(out, status),
-        findings(out, &status.findings),
+        stories(out, &status.stories),
     ];
     parts.retain(|part| !part.is_empty());
     parts.join("\n\n")
 }
 
-/// One line about Tenure's own servers, and a table of them if one has a problem.
+/// One line about Tenure's own servers, and a table of them if one is the cause of a problem.
 fn servers(out: Out, status: &StatusView) -> String {
     let up = status.servers.iter().filter(|server| server.reachable);
     let leader = match status.leader {
@@ -79,8 +80,8 @@ fn servers(out: Out, status: &StatusView) -> String {
         status.servers.len()
     );
     let is_of_a_server =
-        |finding: &FindingView| matches!(finding.subject.reason, Subject::Server(_));
-    if status.leader.is_some() && !status.findings.iter().any(is_of_a_server) {
+        |story: &StoryView| matches!(story.cause.subject.reason, Subject::Server(_));
+    if status.leader.is_some() && !status.stories.iter().any(is_of_a_server) {
         return line;
     }
     let header = ["server", "api", "role", "term", "applied", "behind", "pid"];
@@ -89,13 +90,15 @@ fn servers(out: Out, status: &StatusView) -> String {
         [
             server.id.to_string(),
             server.api.clone(),
-            server
-                .role
-                .as_ref()
-                .map_or("no answer".to_owned(), |role| format!("{role}{vote}")),
+            match server.role.as_deref() {
+                None => "no answer".to_owned(),
+                // A leader keeps its role in Raft until it hears of another.
+                Some("leader") if status.leader.is_none() => "no quorum".to_owned(),
+                Some(role) => format!("{role}{vote}"),
+            },
             dash(server.term),
             dash(server.applied),
-            dash(server.lag),
+            dash(server.lag.filter(|_| server.reachable)),
             dash(server.pid),
         ]
     });
@@ -122,7 +125,7 @@ fn services(out: Out, status: &StatusView) -> String {
     let table = out.table(header, all.iter().take(SERVICES_SHOWN), |summary| {
         [
             summary.service.to_string(),
-            summary.state.to_string(),
+            state(summary, status),
             served_by(summary),
             addresses(summary),
             redundancy(summary, status),
@@ -137,6 +140,20 @@ fn services(out: Out, status: &StatusView) -> String {
             n - SERVICES_SHOWN
         ),
     }
+}
+
+fn state(summary: &ServiceSummary, status: &StatusView) -> String {
+    let subject = Subject::from(&summary.service);
+    for finding in status
+        .findings
+        .iter()
+        .filter(|finding| finding.subject.reason == subject)
+    {
+        if let Problem::NotStarted(adoption) = &finding.what.reason {
+            return format!("{} of {} adopted", adoption.adopted, adoption.wanted);
+        }
+    }
+    summary.state.to_string()
 }
 
 fn served_by(summary: &ServiceSummary) -> String {
@@ -164,6 +181,9 @@ fn redundancy(summary: &ServiceSummary, status: &StatusView) -> String {
     let mut primaries = status.primaries.iter();
     let primary = primaries.find(|primary| primary.service == summary.service.as_str());
     let redundancy = summary.redundancy;
+    if summary.state == ServingState::NotStarted {
+        return "-".to_owned();
+    }
     match primary.and_then(|primary| Some((primary.mode?, primary.acks))) {
         Some((mode, acks)) if redundancy.have.is_some() && acks != mode.acks() => {
             format!("{redundancy}, {mode} (waits for {acks})")
@@ -184,6 +204,47 @@ fn survival(summary: &ServiceSummary) -> String {
     }
 }
 
+/// Each cause with its consequences, and where the runbook is. Empty without any.
+pub(super) fn stories(out: Out, all: &[StoryView]) -> String {
+    if all.is_empty() {
+        return String::new();
+    }
+    let each = Vec::from_iter(all.iter().map(|view| story(out, view)));
+    format!("{}\n\n{RUNBOOK}", each.join("\n"))
+}
+
+/// The cause with its advice, and below it one item for each code among its consequences.
+pub(super) fn story(out: Out, story: &StoryView) -> String {
+    let FindingView { runbook, what, .. } = &story.cause;
+    let mut text = out.paragraph(&format!("{} [{runbook}] {what}", story.severity));
+    text = out.with_link(&text, *runbook);
+    let mut shown = Vec::new();
+    for consequence in &story.consequences {
+        let key = |finding: &FindingView| (finding.runbook, finding.subject.reason.clone());
+        let own = key(&consequence.finding);
+        if shown.contains(&own) {
+            continue;
+        }
+        let alike = story
+            .consequences
+            .iter()
+            .filter(|other| key(&other.finding) == own);
+        let more = match alike.count() - 1 {
+            0 => String::new(),
+            more => format!(" (And {more} more like this.)"),
+        };
+        let item = out.item(&format!("[{}] {}{more}", own.0, consequence.brief));
+        text += if shown.is_empty() {
+            "\n    As a result:\n"
+        } else {
+            "\n"
+        };
+        text += &out.with_link(&item, own.0);
+        shown.push(own);
+    }
+    text
+}
+
 /// One paragraph for each finding, and where the runbook is. Empty without any finding.
 pub(super) fn findings(out: Out, all: &[FindingView]) -> String {
     if all.is_empty() {
@@ -195,12 +256,15 @@ pub(super) fn findings(out: Out, all: &[FindingView]) -> String {
 }
 
 /// One finding: its severity, its code, and its message.
-pub(super) fn finding(out: Out, finding: &FindingView) -> String {
+fn finding(out: Out, finding: &FindingView) -> String {
     let FindingView {
         severity,
         runbook,
         what,
         ..
     } = finding;
-    out.paragraph(&format!("{severity} [{runbook}] {what}"))
+    out.with_link(
+        &out.paragraph(&format!("{severity} [{runbook}] {what}")),
+        *runbook,
+    )
 }

@@ -47,8 +47,12 @@ pub(super) async fn run(args: UiArgs, context: &Context) -> Result<Exit, Command
         "http://{}/#key={key}",
         listener.local_addr().map_err(failed)?
     );
-    let handler = HttpHandler::of_person(reach.servers.clone(), context.options(&reach)?, key)
-        .map_err(failed)?;
+    let handler = HttpHandler::of_person(
+        reach.servers.clone(),
+        context.options(&reach)?.for_any_distance(),
+        key,
+    )
+    .map_err(failed)?;
     let text = || format!("Open {address}\nPress Ctrl-C to stop the web UI.");
     context.out.line(&json!({ "address": address }), text)?;
     tokio::select! {

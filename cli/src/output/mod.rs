@@ -13,6 +13,7 @@ use crate::exit::{CommandError, Exit};
 use crate::surroundings;
 use serde::Serialize;
 use std::io;
+use tenure_core::RunbookCode;
 
 /// Longer lines are hard to read, however wide the terminal is.
 const PARAGRAPH_WIDTH_MAX: usize = 110;
@@ -89,6 +90,33 @@ impl Out {
             Some(width) => wrap::hanging(&text, usize::from(width).min(PARAGRAPH_WIDTH_MAX)),
             None => text,
         }
+    }
+
+    /// As [`Self::paragraph`], as an item of a list below another paragraph.
+    pub fn item(self, text: &str) -> String {
+        const MARK: &str = "    - ";
+        let narrower = self.width.map(|width| {
+            width
+                .min(PARAGRAPH_WIDTH_MAX as u16)
+                .saturating_sub(MARK.len() as u16)
+        });
+        let text = Self {
+            width: narrower,
+            ..self
+        }
+        .paragraph(text);
+        format!("{MARK}{}", text.replace('\n', "\n  "))
+    }
+
+    /// Makes the first `[code]` in an escaped text a link to its page, if stdout is a terminal and
+    /// the package has installed the page. Terminals without such links (OSC 8) show only the text.
+    pub fn with_link(self, text: &str, code: RunbookCode) -> String {
+        let page = format!("/usr/share/doc/tenure/docs/runbook/{code}.md");
+        if self.width.is_none() || !std::path::Path::new(&page).exists() {
+            return text.to_owned();
+        }
+        let link = format!("[\x1b]8;;file://{page}\x1b\\{code}\x1b]8;;\x1b\\]");
+        text.replacen(&format!("[{code}]"), &link, 1)
     }
 
     /// Prints the reason of a failure on stderr.

@@ -40,8 +40,8 @@ mod tests {
     fn a_command_is_never_broken() {
         assert_eq!(hanging("one two three", 7), "one two\n    three");
         assert_eq!(
-            hanging("Now run `tenure service ack db`.", 12),
-            "Now run\n    `tenure service ack db`."
+            hanging("Now run `tenure service review db`.", 12),
+            "Now run\n    `tenure service review db`."
         );
     }
 }

@@ -57,7 +57,14 @@ fn an_invalid_topology_file_is_reported_before_any_request() {
     let file = directory.path().join("t.toml");
     std::fs::write(&file, "[services.s]\nkind = \"primry\"\n").unwrap();
     let path = file.to_str().unwrap();
-    let ended = run(&["--server", "127.0.0.1:1", "cluster", "plan", path]);
+    let ended = run(&[
+        "--server",
+        "127.0.0.1:1",
+        "cluster",
+        "apply",
+        "--dry-run",
+        path,
+    ]);
     assert_eq!(ended.code, 3);
     let sentence = format!(
         "error: {path}: in [services.s], kind=primry is invalid. A service needs the kind primary, peers or copies\n"

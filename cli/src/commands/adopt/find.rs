@@ -3,6 +3,7 @@
 use crate::drivers::{self, Database};
 use crate::exit::CommandError;
 use std::{
+    collections::BTreeSet,
     fs,
     net::{IpAddr, SocketAddr},
     path::Path,
@@ -72,4 +73,42 @@ pub(super) fn stores(
         ))),
         false => Ok(found),
     }
+}
+
+/// The process that takes the connections to an address.
+pub(super) fn process_at(address: SocketAddr) -> Option<pid::Listening> {
+    let covers = |own: &SocketAddr| {
+        own.port() == address.port() && (own.ip() == address.ip() || own.ip().is_unspecified())
+    };
+    pid::listeners()
+        .into_iter()
+        .find(|process| process.addresses.iter().any(covers))
+}
+
+/// The addresses at which applications can reach a database today.
+pub(super) fn addresses_of(database: SocketAddr) -> BTreeSet<IpAddr> {
+    let sockets = process_at(database)
+        .into_iter()
+        .flat_map(|process| process.addresses);
+    let ips = sockets
+        .filter(|socket| socket.port() == database.port())
+        .map(|socket| socket.ip());
+    ips.flat_map(|ip| {
+        if ip.is_unspecified() {
+            own_addresses()
+        } else {
+            vec![ip]
+        }
+    })
+    .collect()
+}
+
+/// The IPv4 addresses of this machine. The kernel lists each in the line before its kind.
+fn own_addresses() -> Vec<IpAddr> {
+    let routes = fs::read_to_string("/proc/net/fib_trie").unwrap_or_default();
+    let pairs = routes.lines().zip(routes.lines().skip(1));
+    let local = pairs.filter(|(_, kind)| kind.trim() == "/32 host LOCAL");
+    local
+        .filter_map(|(address, _)| address.rsplit(' ').next()?.parse().ok())
+        .collect()
 }

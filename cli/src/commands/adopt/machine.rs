@@ -1,7 +1,8 @@
 //! Prepares this machine for a store: the proxy, the store's files, and the least rights with which
 //! the agent works.
 
-use super::{Setup, Store};
+use super::options::{AdoptionOptions, ProxyAddress};
+use super::{Setup, Store, find};
 use crate::{
     agent_file::AgentFile,
     exit::CommandError,
@@ -16,32 +17,85 @@ use tenure_agent::driver::{
 use tenure_client::store::WriteAccess;
 use toml_edit::InlineTable;
 
+/// Adds the proxy, or moves it to the address that the operator has given. Only a durable proxy is
+/// published, because clients of any other database lose nothing by connecting directly.
 pub(super) fn add_proxy(
     store: &Store,
-    port: Option<u16>,
+    wanted: Option<ProxyAddress>,
     file: &mut AgentFile,
 ) -> Result<(), CommandError> {
-    if file.published(&store.service).is_some() {
+    let (service, own_ip) = (&store.service, store.address.ip());
+    let old = file.proxy(service).map(str::to_owned);
+    let must_publish = store.database.has_durable_proxy;
+    if wanted.is_none() && old.is_some() && (!must_publish || file.published(service).is_some()) {
         return Ok(());
     }
     let usual = [1, 10_000]
         .into_iter()
         .filter_map(|distance| store.address.port().checked_add(distance));
-    let ports = port.map_or_else(|| usual.collect(), |port| vec![port]);
-    let mut addresses = ports
-        .iter()
-        .map(|port| SocketAddr::new(store.address.ip(), *port).to_string());
-    let is_usable = |address: &String| {
-        file.is_durable_proxy(address, &store.service)
-            .unwrap_or_else(|| TcpListener::bind(address).is_ok())
+    let addresses = match wanted {
+        Some(ProxyAddress { ip, port }) => vec![SocketAddr::new(ip.unwrap_or(own_ip), port)],
+        None => usual.map(|port| SocketAddr::new(own_ip, port)).collect(),
     };
-    let Some(listen) = addresses.find(is_usable) else {
+    let old_port = old
+        .as_deref()
+        .and_then(|old| Some(old.parse::<SocketAddr>().ok()?.port()));
+    let is_usable = |address: &SocketAddr| {
+        // The proxy that is to move may hold the port at another address.
+        let port = if old_port == Some(address.port()) {
+            0
+        } else {
+            address.port()
+        };
+        file.is_durable_proxy(&address.to_string(), service)
+            .unwrap_or_else(|| TcpListener::bind((address.ip(), port)).is_ok())
+    };
+    let Some(listen) = addresses.into_iter().find(is_usable) else {
         return Err(CommandError::invalid(format!(
-            "the proxy of {} needs a free port. Give one with `tenure adopt --proxy-port`",
-            store.service
+            "the proxy of {service} needs an address of this machine with a free port. Give one with --proxy"
         )));
     };
-    file.publish(&store.service, &listen);
+    // Other machines cannot reach a proxy on loopback.
+    let publish =
+        (must_publish && (!listen.ip().is_loopback() || own_ip.is_loopback())).then(|| {
+            let ip = Some(listen.ip()).filter(|ip| !ip.is_unspecified());
+            SocketAddr::new(ip.unwrap_or(own_ip), listen.port()).to_string()
+        });
+    file.set_proxy(
+        service,
+        old.as_deref().filter(|_| wanted.is_some()),
+        &listen.to_string(),
+        publish.as_deref(),
+    );
+    Ok(())
+}
+
+/// Gives the driver the operator's TLS settings, and lets the units read their files.
+pub(super) fn add_tls(
+    store: &Store,
+    options: &AdoptionOptions,
+    file: &mut AgentFile,
+    setup: &mut Setup<'_>,
+) -> Result<(), CommandError> {
+    let files = options.tls_files()?;
+    if files.is_empty() {
+        return Ok(());
+    }
+    let paths = Vec::from_iter(files.iter().map(|(_, path)| path.as_path()));
+    if let Some(units) = setup.units
+        && units.grant_reading(&store.service, &paths)?
+    {
+        setup.report.changed(format!(
+            "Allowed the agent and the proxy to read the TLS files of {}.",
+            store.service
+        ));
+        units.systemctl(&["try-restart", "tenure-agent", "tenure-proxy"])?;
+    }
+    file.set_setting(
+        &store.service,
+        "tls",
+        InlineTable::from_iter(options.tls()?).into(),
+    );
     Ok(())
 }
 
@@ -78,6 +132,14 @@ pub(super) async fn prepare(
     file: &mut AgentFile,
     setup: &mut Setup<'_>,
 ) -> Result<(), CommandError> {
+    let unit = find::process_at(store.address).and_then(|process| process.unit);
+    if let Some((units, unit)) = setup.units.zip(unit)
+        && units.stop_agent_before(&store.service, &unit)?
+    {
+        setup
+            .report
+            .changed(format!("Made the agent stop before {unit} at a shutdown."));
+    }
     let prepared = match store.tools.prepare(&WriteAccess::for_operator()).await {
         Ok(prepared) => prepared,
         Err(why) => {
@@ -145,7 +207,7 @@ async fn add_helper(
     file.add_setting(&store.service, "helper", helper.into());
     if units.prepare_server(&store.service, part, config, &unit)? {
         setup.report.changed(format!(
-            "Prepared {} for a crash: it starts read-only, and can be rebuilt through tenure-helper. {}",
+            "Prepared {} for a crash: once the service has started, it restarts read-only, and can be rebuilt through tenure-helper. {}",
             store.service, unit.remark
         ));
         store.found = store.tools.inspect(None).await;

@@ -1,15 +1,17 @@
 //! Tells the cluster of the adopted stores, and starts a service once all its instances have an
 //! agent.
 //!
-//! The first primary is the instance from which the others already replicate. The leader checks
-//! that choice, as it checks an operator's.
+//! The first primary is the instance from which the others already replicate, or the only one that
+//! has data. The leader checks that choice, as it checks an operator's.
 
-use super::{AdoptArgs, Setup, Store};
+use super::{AdoptArgs, Setup, Store, find};
 use crate::{agent, agent_file::AgentFile, commands::check::Checked, exit::CommandError};
+use std::net::SocketAddr;
+use tenure_agent::driver::PowerCutLoss;
 use tenure_client::ops::{DataLoss, Ops, values};
+use tenure_core::adoption::{AdoptionProgress, AdoptionStep};
 use tenure_core::{
-    Command, Instance, Mode, NodeName, NodeRef, Policy, PrimaryPolicy, ServiceName, Severity,
-    State, wording,
+    Command, Mode, NodeName, Policy, PrimaryPolicy, Problem, ServiceName, Severity, State, wording,
 };
 
 pub(super) async fn hand_over(
@@ -91,23 +93,43 @@ fn mode_for(replicas: u32, present: Option<Mode>) -> Mode {
     }
 }
 
-/// What a mode means for the operator of a service, unless its writes survive any one fault.
-fn caveat(service: &ServiceName, policy: &PrimaryPolicy) -> Option<String> {
+/// What a mode means for the operator of a service.
+fn meaning(service: &ServiceName, policy: &PrimaryPolicy) -> String {
     let mode = policy.mode;
     match mode {
-        Mode::Asynchronous { .. } => Some(format!(
+        Mode::Asynchronous { .. } => format!(
             "{service} has mode={mode}, as suits a cache, so a failover can lose writes. To prevent that, run \
              `tenure service set {service} mode=synchronous`."
-        )),
-        Mode::Synchronous { .. } => Some(format!(
+        ),
+        Mode::Synchronous { .. } => format!(
             "{service} has mode={mode}, so its primary goes on without a replica that is away. That and each failover \
              need a majority of Tenure's servers, so spread those over at least three machines."
-        )),
-        Mode::Strict { acks } => (acks >= policy.replicas).then(|| format!(
+        ),
+        Mode::Strict { acks } if acks >= policy.replicas => format!(
             "{service} has mode={mode}, so its writes stop while any replica is away. To go on without it, run \
-             `tenure service set {service} mode={}`.", Mode::Synchronous { acks }
-        )),
+             `tenure service set {service} mode={}`.",
+            Mode::Synchronous { acks }
+        ),
+        Mode::Strict { acks } => format!(
+            "{service} has mode={mode}. Once the replicas have caught up, each write waits for {}, so the loss of one \
+             machine loses no acknowledged write.",
+            wording::counted(acks, "replica")
+        ),
     }
+}
+
+fn cost_of_power_cut(store: &Store) -> Option<String> {
+    const START: &str = "If all machines lose power at once, this database";
+    let loss = match store.found.power_cut? {
+        PowerCutLoss::Nothing => return Some(format!("{START} loses no acknowledged write.")),
+        PowerCutLoss::LastSeconds => "the writes of the last seconds",
+        PowerCutLoss::SinceSnapshot => "all writes since its last snapshot",
+        PowerCutLoss::Everything => "all its data",
+    };
+    let settings = store.database.machine.durable_settings;
+    Some(format!(
+        "{START} loses {loss}. To prevent that, set {settings}."
+    ))
 }
 
 fn commands_for_admin(store: &Store, policy: &str, node: &NodeName) -> Vec<String> {
@@ -172,7 +194,7 @@ async fn start(
     setup: &mut Setup<'_>,
 ) -> Result<(), CommandError> {
     let service = &store.service;
-    let state = loop {
+    loop {
         let state = ops.service_state(service).await?;
         if state
             .assignment(service)
@@ -184,22 +206,41 @@ async fn start(
             .find_node(&node.into())
             .and_then(|node| state.instance(service, node.id));
         if own.is_some_and(|instance| instance.report.facts.version.is_some()) {
-            break state;
+            break;
         }
         if !setup.context.looks_again().await {
             return Err(CommandError::local(format!(
                 "the agent has not reported {service} yet. `tenure status` says why"
             )));
         }
+    }
+    let Some(AdoptionProgress {
+        adopted,
+        wanted,
+        next,
+    }) = adoption(ops, service).await?
+    else {
+        return Ok(());
     };
-    let primary = match running_primary(&state, service) {
+    let primary = match next {
         _ if store.found.has_rival => {
             Err("Sentinel monitors it. Follow docs/guides/sentinel.md".to_owned())
         }
-        Ok(primary) if args.no_start => Err(format!(
+        AdoptionStep::StartOn(primary) if args.options.no_start => Err(format!(
             "of --no-start. Run `tenure service start {service} --on {primary}`"
         )),
-        found => found,
+        AdoptionStep::StartOn(primary) => Ok(primary),
+        AdoptionStep::AdoptMore => Err(format!(
+            "it has only {adopted} of its {wanted} instances. It starts the service when the last one is adopted, or when \
+             you run `tenure service start {service} --on NODE`"
+        )),
+        AdoptionStep::Await(node) => Err(format!(
+            "the agent on {node} does not report. Start it, and run `tenure adopt` again"
+        )),
+        AdoptionStep::NamePrimary => Err(format!(
+            "its instances do not replicate from one primary. Name the one that has your data with `tenure service \
+             start {service} --on NODE`"
+        )),
     };
     match primary {
         Ok(primary) => {
@@ -221,32 +262,6 @@ async fn start(
     Ok(())
 }
 
-/// The node whose instance all others replicate from, or what is missing.
-fn running_primary(state: &State, service: &ServiceName) -> Result<NodeRef, String> {
-    let unmanaged = |instance: &Instance| Some((instance.node, instance.report.facts.unmanaged?));
-    let (replicas, primaries): (Vec<_>, Vec<_>) = state
-        .instances(service)
-        .filter_map(|instance| unmanaged(instance))
-        .partition(|(_, unmanaged)| unmanaged.follows);
-    match primaries.as_slice() {
-        [] => Err("its primary is not adopted".to_owned()),
-        [(_, primary)] if primary.attached as usize > replicas.len() => Err(format!(
-            "Tenure has only {} of its {}",
-            replicas.len() + 1,
-            wording::counted(primary.attached + 1, "instance")
-        )),
-        [(node, primary)]
-            if primary.attached > 0 && primary.attached as usize == replicas.len() =>
-        {
-            Ok(state.named(*node))
-        }
-        _ => Err(format!(
-            "its instances do not replicate from one primary. Once all are adopted, name the one that has your data with \
-             `tenure service start {service} --on NODE`"
-        )),
-    }
-}
-
 fn tell_applications(
     store: &Store,
     state: &State,
@@ -256,9 +271,10 @@ fn tell_applications(
     let next = &mut setup.report.next;
     let policy = state.services().get(service).map(|service| service.policy);
     if let Some(Policy::Primary(policy)) = policy {
-        next.extend(caveat(service, &policy));
+        next.push(meaning(service, &policy));
     }
-    let Some(own) = file.published(service) else {
+    next.extend(cost_of_power_cut(store));
+    let Some(listen) = file.proxy(service) else {
         let duty = store.database.machine.without_proxy;
         let wait = duty.map_or_else(String::new, |duty| format!(", and {duty}"));
         next.push(format!(
@@ -266,6 +282,13 @@ fn tell_applications(
         ));
         return Ok(());
     };
+    let listen_at = listen.parse::<SocketAddr>().ok();
+    let at_node = listen_at.filter(|at| at.ip().is_unspecified());
+    let at_node = at_node.map(|at| SocketAddr::new(store.address.ip(), at.port()).to_string());
+    let own = file
+        .published(service)
+        .or(at_node.as_deref())
+        .unwrap_or(listen);
     let published = state
         .instances(service)
         .filter_map(|instance| Some(instance.report.facts.published.as_ref()?.as_str()));
@@ -275,18 +298,59 @@ fn tell_applications(
     let is_started = state
         .assignment(service)
         .is_some_and(|assignment| assignment.primary.is_some());
-    next.push(format!(
-        "A failover can lose writes that go straight to port {}. {} your applications to the durable proxy on any node{}:",
-        store.address.port(),
-        if is_started { "Connect" } else { "Once the service has started, connect" },
-        if store.password.is_some() { ", with the same password" } else { ", and close its port to everybody else" },
-    ));
+    let connect = if is_started {
+        "Connect"
+    } else {
+        "Once the service has started, connect"
+    };
+    next.push(if store.database.has_durable_proxy {
+        format!(
+            "A failover can lose writes that go straight to port {}. {connect} your applications to the durable proxy on any node{}:",
+            store.address.port(),
+            if store.password.is_some() { ", with the same password" } else { ", and close its port to everybody else" },
+        )
+    } else {
+        format!(
+            "{connect} your applications to the proxy on any node, which leads to the primary. Their accounts must allow \
+             logins from the nodes, because the database sees the proxy's address:"
+        )
+    });
     next.push(format!("  {}", all.join("  ")));
+    next.extend(listen_at.and_then(|listen| addresses_without_proxy(store, listen)));
     setup
         .report
         .connect_to
         .extend(all.into_iter().map(str::to_owned));
     Ok(())
+}
+
+/// An application that changed only its port would not find the proxy there. The proxy does not
+/// take these addresses by itself, because a firewall may close only the database's port.
+fn addresses_without_proxy(store: &Store, proxy: SocketAddr) -> Option<String> {
+    let mut others = find::addresses_of(store.address);
+    others.remove(&proxy.ip());
+    (!proxy.ip().is_unspecified() && !others.is_empty()).then(|| {
+        format!(
+            "The database also answers at {}, and the proxy does not. If applications connect there, run `tenure adopt \
+             --port {} --proxy 0.0.0.0:{}`.",
+            wording::listed(&Vec::from_iter(others)),
+            store.address.port(),
+            proxy.port()
+        )
+    })
+}
+
+/// How far the adoption has come. Only the leader knows what the agents report now.
+async fn adoption(
+    ops: &Ops,
+    service: &ServiceName,
+) -> Result<Option<AdoptionProgress>, CommandError> {
+    for finding in ops.explain(service).await?.findings {
+        if let Problem::NotStarted(adoption) = finding.what.reason {
+            return Ok(Some(adoption));
+        }
+    }
+    Ok(None)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The commands of `copies` that talk to the storage nodes of the drivers `files` and `git`.
 
 use super::gateway::{named, open, open_for_reading, stored};
-use super::{Context, OfService};
+use super::{Context, OfCopies};
 use crate::{
     exit::{CommandError, Exit},
     output::{Bar, escape, lines, remark},
@@ -46,7 +46,7 @@ Example:
         /// File to read, or - for stdin
         file: PathBuf,
         #[command(flatten)]
-        of: OfService,
+        of: OfCopies,
         /// Fail if the item already exists
         #[arg(long)]
         new: bool,
@@ -62,7 +62,7 @@ Example:
         /// File to write, or - for stdout
         file: PathBuf,
         #[command(flatten)]
-        of: OfService,
+        of: OfCopies,
     },
     /// Move a file or a repository to the trash
     #[command(after_help = "Example:\n  tenure copies remove photos/cat.jpg")]
@@ -70,7 +70,7 @@ Example:
         /// Name of the item
         item: ItemName,
         #[command(flatten)]
-        of: OfService,
+        of: OfCopies,
         /// Fail unless the item has this version
         #[arg(long, value_name = "VERSION")]
         expected: Option<u64>,
@@ -87,7 +87,7 @@ Example:
         /// Directory on this machine
         directory: PathBuf,
         #[command(flatten)]
-        of: OfService,
+        of: OfCopies,
     },
     /// Rebuild the catalog of items from the storage nodes' disks, such as after a restore
     #[command(after_help = "\
@@ -99,7 +99,7 @@ Example:
   tenure copies rebuild --service git-server")]
     Rebuild {
         #[command(flatten)]
-        of: OfService,
+        of: OfCopies,
         /// Rebuild without the storage nodes that do not answer; writes that only they have can be
         /// lost
         #[arg(long)]
@@ -119,7 +119,7 @@ Example:
         #[arg(long, value_name = "NODE")]
         from: NodeName,
         #[command(flatten)]
-        of: OfService,
+        of: OfCopies,
         /// Overwrite even an up-to-date copy, or a copy on a silent node that may have what this
         /// one lacks
         #[arg(long)]

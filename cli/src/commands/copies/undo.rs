@@ -1,7 +1,7 @@
 //! The commands of `copies` for the refs of a repository, and for the trash.
 
 use super::gateway::{named, open, open_for_reading, stored};
-use super::{Context, OfService};
+use super::{Context, OfCopies};
 use crate::{
     exit::{CommandError, Exit},
     output::{escape, lines, remark},
@@ -19,7 +19,7 @@ pub enum UndoCommand {
         /// Name of the repository
         repository: String,
         #[command(flatten)]
-        of: OfService,
+        of: OfCopies,
         /// Show the latest N pushes
         #[arg(long, value_name = "N", default_value_t = 20)]
         limit: usize,
@@ -38,7 +38,7 @@ Example:
         #[arg(value_name = "VERSION")]
         push: u64,
         #[command(flatten)]
-        of: OfService,
+        of: OfCopies,
     },
     /// Show or set the default branch of a repository
     #[command(after_help = "\
@@ -52,7 +52,7 @@ Example:
         /// New default branch
         branch: Option<String>,
         #[command(flatten)]
-        of: OfService,
+        of: OfCopies,
     },
     /// Clear the log of a repository, and delete the objects that no ref leads to
     #[command(after_help = "\
@@ -65,7 +65,7 @@ Example:
         /// Name of the repository
         repository: String,
         #[command(flatten)]
-        of: OfService,
+        of: OfCopies,
     },
     /// List the removed items that can be restored, or delete them for good
     #[command(after_help = "\
@@ -78,7 +78,7 @@ Example:
         /// Name of the item [default: all]
         item: Option<ItemName>,
         #[command(flatten)]
-        of: OfService,
+        of: OfCopies,
         /// Delete from the trash, which cannot be undone
         #[arg(long)]
         empty: bool,
@@ -89,7 +89,7 @@ Example:
         /// Name of the item
         item: ItemName,
         #[command(flatten)]
-        of: OfService,
+        of: OfCopies,
         /// Version from `tenure copies trash` [default: the latest]
         #[arg(long = "version", value_name = "VERSION")]
         wanted: Option<u64>,

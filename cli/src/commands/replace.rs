@@ -1,0 +1,162 @@
+//! `invite server --replace`: takes a dead machine's server out, and invites its successor.
+//!
+//! The node keeps its record, with its zone, labels and instances. The successor takes it over when
+//! it joins, and its empty databases then count as new data, as after the loss of a disk.
+
+use super::Context;
+use crate::{
+    exit::{CommandError, Exit},
+    output::{escape, remark},
+};
+use serde_json::json;
+use tenure_client::{
+    access::{Invitation, TokenOptions},
+    ops::{Ops, OpsErrorKind, ServerView, find_node},
+};
+use tenure_core::{NodeName, RecordKind, ServerId, State, wording::listed};
+
+pub(super) async fn invite(
+    machine: &NodeName,
+    options: TokenOptions,
+    context: &Context,
+) -> Result<Exit, CommandError> {
+    let ops = context.ops().await?;
+    let state = ops
+        .state(&[RecordKind::Node, RecordKind::Instance], &[])
+        .await?;
+    let servers = ops.status().await?.servers;
+    let on_node = servers
+        .iter()
+        .find(|server| server.node.as_ref() == Some(machine));
+    let by_id = servers
+        .iter()
+        .find(|server| server.id.to_string() == machine.as_str());
+    let (node, server) = match (find_node(&state, &machine.into()), by_id) {
+        (Ok(_), _) => (Some(machine), on_node),
+        (Err(_), Some(server)) => (server.node.as_ref(), Some(server)),
+        (Err(why), None) => return Err(why.into()),
+    };
+    refuse_living(&ops, node, server).await?;
+    // The token comes first, so that a caller without the right to invite removes nothing.
+    let mut token = ops.client().access().invite(&options).await?;
+    let mut said = Vec::new();
+    if let Some(server) = server {
+        ops.client()
+            .admin()
+            .remove_server(ServerId(server.id))
+            .await?;
+        said.push(format!(
+            "Removed server {}, which was at {}.",
+            server.id, server.api
+        ));
+    } else {
+        said.extend(unplaced(&servers));
+    }
+    let flags = node.map_or("", |node| flags_for(&state, node));
+    if let Some(node) = node {
+        token = Invitation::parse(&token)?.text_for_successor_of(node.clone());
+    }
+    said.push(format!(
+        "Run `tenure join TOKEN{flags}` with this join token on the new machine. The token is valid for {}; keep it secret.",
+        tenure_core::Period(options.valid.into())
+    ));
+    if !context.out.json {
+        said.iter().for_each(|line| remark(line));
+    }
+    let removed = server.map(|server| server.id);
+    let shape = json!({ "role": options.role, "name": node, "uses": 1, "token": token, "removed_server": removed });
+    context
+        .out
+        .line(&shape, || escape(&token))
+        .map(|()| Exit::Ok)
+}
+
+/// Checks at the join that the old machine is still dead, and has no role.
+///
+/// The leader takes a node's new incarnation as proof that the processes of the last one have
+/// ended. That holds for a reboot, but not for another machine. So a primary must have been
+/// replaced first, with a true fence.
+pub(super) async fn refuse_takeover(ops: &Ops, node: &NodeName) -> Result<(), CommandError> {
+    let again = "This machine's server has joined already. Run this command again to finish.";
+    refuse_living(ops, Some(node), None)
+        .await
+        .map_err(|why| why.and(again))?;
+    let kinds = [
+        RecordKind::Node,
+        RecordKind::Service,
+        RecordKind::Instance,
+        RecordKind::Assignment,
+    ];
+    let state = ops.state(&kinds, &[]).await?;
+    let id = find_node(&state, &node.into())?.id;
+    let must_move = |service: &&_| {
+        let primary = state.assignment(service).and_then(|now| now.primary);
+        primary.is_some_and(|primary| primary.node == id) && state.instances(service).count() > 1
+    };
+    let Some(service) = state.services_on(id).find(must_move) else {
+        return Ok(());
+    };
+    let what = format!(
+        "{node} is still the primary of {service}, and nothing proves that the old machine takes no writes. Run \
+         `tenure failover {service}` first"
+    );
+    Err(CommandError::new(OpsErrorKind::Refused, what).and(again))
+}
+
+/// A mistyped name would take a healthy machine out of a cluster that has just lost another.
+async fn refuse_living(
+    ops: &Ops,
+    node: Option<&NodeName>,
+    server: Option<&ServerView>,
+) -> Result<(), CommandError> {
+    let is_heard = match node {
+        Some(node) => ops
+            .node(&node.into())
+            .await?
+            .node
+            .silent_ms
+            .is_some_and(|silent| silent < SILENT_FOR_MS),
+        None => false,
+    };
+    let sign = match server.filter(|server| server.reachable) {
+        Some(server) => format!("its server {} still answers", server.id),
+        None if is_heard => "its agent has just sent a heartbeat".to_owned(),
+        None => return Ok(()),
+    };
+    Err(CommandError::new(
+        OpsErrorKind::Refused,
+        format!(
+            "that machine is not dead, because {sign}. Check the name with `tenure status`, or shut the machine down first"
+        ),
+    ))
+}
+
+/// How long an agent must have been silent. That is several heartbeats of the slowest kind.
+const SILENT_FOR_MS: u64 = 3_000;
+
+/// Says what is left to do if the dead machine's server could not be identified.
+fn unplaced(servers: &[ServerView]) -> Option<String> {
+    let silent = servers
+        .iter()
+        .filter(|server| !server.reachable && server.node.is_none());
+    let ids = Vec::from_iter(silent.map(|server| server.id));
+    (!ids.is_empty()).then(|| {
+        format!(
+            "Server {} does not answer, and its machine is unknown. If it was on this one, run `tenure raft remove ID` first.",
+            listed(&ids)
+        )
+    })
+}
+
+fn flags_for(state: &State, node: &NodeName) -> &'static str {
+    let id = state.find_node(&node.into()).map(|node| node.id);
+    let mut instances = id.into_iter().flat_map(|id| {
+        state
+            .services_on(id)
+            .filter_map(move |service| state.instance(service, id))
+    });
+    match instances.any(|instance| instance.report.facts.is_database) {
+        true => " --adopt",
+        false => "",
+    }
+}
