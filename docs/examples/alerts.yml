@@ -1,5 +1,5 @@
 # Alert rules for Prometheus. docs/reference/metrics.md explains them. The annotation "runbook" of each alert is the
-# path of the page that says what to do. Put the address of your copy of the documentation in front of it.
+# path of the page that says what to do, and "runbook_url" links to that page at a server that is up.
 #
 # Scrape the servers in a job named "tenure". For several clusters, give each one's targets a label "cluster".
 groups:
@@ -19,13 +19,17 @@ groups:
             Healthy primaries keep running by default. Run `tenure raft status` to see which servers are down, and
             start a majority of them.
           runbook: docs/runbook/no-quorum.md
+          runbook_url: >-
+            https://{{ with query "topk(1, up{job='tenure'})" }}{{ first . | label "instance" }}{{ end }}/runbook/no-quorum
 
-      # A server that is cut off still answers scrapes. So this counts the voters that have a leader.
+      # A server that is cut off still answers scrapes. So this counts the voters that have a leader. A machine that
+      # is being patched has its own alert.
       - alert: TenureOneMoreServerEndsQuorum
         expr: |
           (sum by (cluster) (tenure_raft_has_leader * tenure_raft_is_voter) > 0)
           <= floor(max by (cluster) (tenure_raft_voters * tenure_raft_has_leader) / 2) + 1
           < max by (cluster) (tenure_raft_voters * tenure_raft_has_leader)
+          unless on (cluster) tenure_causes{code="node-patching"}
         for: 2m
         labels: { severity: critical }
         annotations:
@@ -34,6 +38,8 @@ groups:
             A server is down or cut off. Run `tenure raft status` to see which one, and repair or replace it before
             you stop any other.
           runbook: docs/runbook/server-unreachable.md
+          runbook_url: >-
+            https://{{ with query "topk(1, up{job='tenure'})" }}{{ first . | label "instance" }}{{ end }}/runbook/server-unreachable
 
       # A rolling restart of three servers can change the leader three times.
       - alert: TenureLeaderFlaps
@@ -44,7 +50,9 @@ groups:
           description: >-
             No service can fail over during an election. Check the servers for packet loss, slow disks and CPU
             starvation.
-          runbook: docs/guides/servers.md
+          runbook: docs/runbook/server-behind.md
+          runbook_url: >-
+            https://{{ with query "topk(1, up{job='tenure'})" }}{{ first . | label "instance" }}{{ end }}/runbook/server-behind
 
       - alert: TenureSlowDisk
         expr: histogram_quantile(0.99, rate(tenure_log_sync_duration_seconds_bucket[5m])) > 0.05
@@ -58,11 +66,95 @@ groups:
             A slow disk slows failovers, because each one must be written to the Raft log first. Give the data
             directory a disk of its own.
           runbook: docs/runbook/disk-slow.md
+          runbook_url: >-
+            https://{{ with query "topk(1, up{job='tenure'})" }}{{ first . | label "instance" }}{{ end }}/runbook/disk-slow
 
-      # A service in epoch 0 is still being set up.
-      - alert: TenureServiceDown
-        expr: max by (cluster, service) (tenure_service_status == 2 unless on (cluster, service) tenure_service_epoch == 0)
+      # This rule and the next four cover every cause that `tenure status` shows. A cause has the level of its worst
+      # consequence, and the consequences raise no alerts of their own.
+      - alert: TenureCritical
+        expr: |
+          max by (cluster, subject, node, code) (
+            tenure_causes{level="critical"}
+          )
         for: 10s
+        labels: { severity: critical }
+        annotations:
+          summary: >-
+            {{ $labels.subject }}{{ with $labels.node }} on {{ . }}{{ end }} is the cause of an outage ({{ $labels.code }}).
+          description: Run `tenure status`. It says what to do, and what follows from this cause.
+          runbook: docs/runbook/{{ $labels.code }}.md
+          runbook_url: >-
+            https://{{ with query "topk(1, up{job='tenure'})" }}{{ first . | label "instance" }}{{ end }}/runbook/{{ $labels.code }}
+
+      - alert: TenureWarning
+        expr: |
+          max by (cluster, subject, node, code) (
+            tenure_causes{level!="critical", code!~"disk-low|node-patching",
+              code!~"automation-paused|node-out-of-service|not-started|failover-unreviewed|upgrade-not-finalized|join-token-open"}
+          )
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            {{ $labels.subject }}{{ with $labels.node }} on {{ . }}{{ end }} needs attention ({{ $labels.code }}).
+          description: Run `tenure status`. It says what to do, and what follows from this cause.
+          runbook: docs/runbook/{{ $labels.code }}.md
+          runbook_url: >-
+            https://{{ with query "topk(1, up{job='tenure'})" }}{{ first . | label "instance" }}{{ end }}/runbook/{{ $labels.code }}
+
+      - alert: TenureDiskLow
+        expr: |
+          max by (cluster, subject, node, code) (
+            tenure_causes{level!="critical", code="disk-low"}
+          )
+        for: 10s
+        labels: { severity: critical }
+        annotations:
+          summary: >-
+            {{ $labels.subject }}{{ with $labels.node }} on {{ . }}{{ end }} is running out of disk space ({{ $labels.code }}).
+          description: Run `tenure status`. It says what to do, and what follows from this cause.
+          runbook: docs/runbook/{{ $labels.code }}.md
+          runbook_url: >-
+            https://{{ with query "topk(1, up{job='tenure'})" }}{{ first . | label "instance" }}{{ end }}/runbook/{{ $labels.code }}
+
+      - alert: TenurePatchStuck
+        expr: |
+          max by (cluster, subject, node, code) (
+            tenure_causes{level!="critical", code="node-patching"}
+          )
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            {{ $labels.subject }}{{ with $labels.node }} on {{ . }}{{ end }} has kept the lock of `tenure node patch` for 30 minutes ({{ $labels.code }}).
+          description: Run `tenure status`. It says what to do, and what follows from this cause.
+          runbook: docs/runbook/{{ $labels.code }}.md
+          runbook_url: >-
+            https://{{ with query "topk(1, up{job='tenure'})" }}{{ first . | label "instance" }}{{ end }}/runbook/{{ $labels.code }}
+
+      # An operator has begun each of these, and may have forgotten to finish it.
+      - alert: TenureWorkUnfinished
+        expr: |
+          max by (cluster, subject, node, code) (
+            tenure_causes{level!="critical",
+              code=~"automation-paused|node-out-of-service|not-started|failover-unreviewed|upgrade-not-finalized|join-token-open"}
+          )
+        for: 4h
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            {{ $labels.subject }}{{ with $labels.node }} on {{ . }}{{ end }} has been waiting for an operator for 4 hours ({{ $labels.code }}).
+          description: Run `tenure status`. It says what to do, and what follows from this cause.
+          runbook: docs/runbook/{{ $labels.code }}.md
+          runbook_url: >-
+            https://{{ with query "topk(1, up{job='tenure'})" }}{{ first . | label "instance" }}{{ end }}/runbook/{{ $labels.code }}
+
+      # A cause that keeps changing would restart the timers above for ever.
+      - alert: TenureServiceDown
+        expr: |
+          max by (cluster, service) (tenure_service_status == 2)
+          unless on (cluster) ALERTS{alertname="TenureCritical", alertstate="firing"}
+        for: 1m
         labels: { severity: critical }
         annotations:
           summary: >-
@@ -70,42 +162,11 @@ groups:
           description: >-
             Run `tenure status`. It shows the cause, and a code in brackets that names the runbook entry to follow.
           runbook: docs/runbook/README.md
+          runbook_url: >-
+            https://{{ with query "topk(1, up{job='tenure'})" }}{{ first . | label "instance" }}{{ end }}/runbook/README
 
-      - alert: TenureServiceUnknown
-        expr: max by (cluster, service) (tenure_service_status == 3)
-        for: 1m
-        labels: { severity: warning }
-        annotations:
-          summary: Tenure cannot tell whether {{ $labels.service }} works.
-          description: >-
-            Tenure has no recent report that shows the service working, often because an agent is not running. Run
-            `tenure status` to see the cause.
-          runbook: docs/runbook/writes-unknown.md
-
-      - alert: TenureDiskProblem
-        expr: max by (cluster, subject, code) (tenure_findings{code=~"disk-low|disk-full|data-directory-lost"})
-        for: 10s
-        labels: { severity: critical }
-        annotations:
-          summary: >-
-            {{ $labels.subject }} is running out of disk space, or has lost its data directory ({{ $labels.code }}).
-          description: >-
-            Run `tenure status` for the details. Free some space, or replace the server if its data directory is gone.
-          runbook: docs/runbook/{{ $labels.code }}.md
-
-      # The codes that are left out mean that Tenure is still watching the primary, or that no first primary was chosen.
-      - alert: TenureServiceBlocked
-        expr: max by (cluster, service, code) (tenure_service_blocked{code!~"primary-starting|primary-silent|no-primary"}) == 1
-        for: 30s
-        labels: { severity: critical }
-        annotations:
-          summary: Failover of {{ $labels.service }} is blocked ({{ $labels.code }}).
-          description: >-
-            Run `tenure explain {{ $labels.service }}` to see why Tenure is not replacing the primary, and what you
-            can do.
-          runbook: docs/runbook/{{ $labels.code }}.md
-
-      # A pause is a decision, and has its own alert. The default anti-flap window of 60 s must not fire this one.
+      # A pause and a patch are decisions, and have their own alerts. The default anti-flap window of 60 s must not fire
+      # this one.
       - alert: TenureFailoverWouldFail
         expr: |
           max by (cluster, service) (
@@ -113,7 +174,9 @@ groups:
             and tenure_service_status < 2
             and tenure_service_replicas_wanted > 0
             unless ignoring (code) tenure_service_failover_blocked{code="automation-paused"}
+            unless tenure_service_epoch == 0
           ) == 0
+          unless on (cluster) tenure_causes{code="node-patching"}
         for: 90s
         labels: { severity: critical }
         annotations:
@@ -123,6 +186,8 @@ groups:
             Run `tenure explain {{ $labels.service }}` to see what would block the failover, and fix that while the
             primary is still up.
           runbook: docs/runbook/README.md
+          runbook_url: >-
+            https://{{ with query "topk(1, up{job='tenure'})" }}{{ first . | label "instance" }}{{ end }}/runbook/README
 
       - alert: TenureWritesMaybeLost
         expr: |
@@ -136,56 +201,21 @@ groups:
             Within the last hour, a new primary took over without proof that it had every acknowledged write. Run
             `tenure receipts {{ $labels.service }}` to see what may be missing.
           runbook: docs/runbook/writes-lost.md
+          runbook_url: >-
+            https://{{ with query "topk(1, up{job='tenure'})" }}{{ first . | label "instance" }}{{ end }}/runbook/writes-lost
 
       - alert: TenurePrimaryMoved
-        expr: max by (cluster, service) (tenure_receipts_unacknowledged) > 0
+        expr: max by (cluster, service) (tenure_receipts_unreviewed) > 0
         labels: { severity: info }
         annotations:
           summary: >-
             {{ $labels.service }} has failed over to a new primary.
           description: >-
             Run `tenure receipts {{ $labels.service }}` to see why, and whether writes were lost. Then clear this
-            alert with `tenure service ack {{ $labels.service }}`.
-          runbook: docs/runbook/failover-unacknowledged.md
-
-      - alert: TenureFailoverNotAcknowledged
-        expr: max by (cluster, service) (tenure_receipts_unacknowledged) > 0
-        for: 1d
-        labels: { severity: warning }
-        annotations:
-          summary: >-
-            {{ $labels.service }} failed over more than a day ago, and no operator has acknowledged it.
-          description: >-
-            Run `tenure receipts {{ $labels.service }}` to see why, and whether writes were lost. Then clear this
-            alert with `tenure service ack {{ $labels.service }}`.
-          runbook: docs/runbook/failover-unacknowledged.md
-
-      - alert: TenureAutomationPaused
-        expr: max by (cluster, scope, name) (tenure_paused) == 1
-        for: 4h
-        labels: { severity: warning }
-        annotations:
-          summary: >-
-            Automatic failover and repair have been paused for {{ $labels.scope }} {{ $labels.name }} for over 4
-            hours.
-          description: >-
-            If the work is done, end the pause. `tenure status` shows its reason, and the exact `tenure resume`
-            command.
-          runbook: docs/runbook/automation-paused.md
-
-      - alert: TenureNodeSilent
-        expr: |
-          max by (cluster, node) (tenure_node_up) == 0
-          unless on (cluster, node) tenure_node_lifecycle{lifecycle="maintenance"}
-        for: 5m
-        labels: { severity: warning }
-        annotations:
-          summary: >-
-            {{ $labels.node }} has sent no heartbeat for over 5 minutes.
-          description: >-
-            Check the machine, its network and its agent. If it is down on purpose, run
-            `tenure node maintenance {{ $labels.node }}`.
-          runbook: docs/runbook/node-silent.md
+            alert with `tenure service review {{ $labels.service }}`.
+          runbook: docs/runbook/failover-unreviewed.md
+          runbook_url: >-
+            https://{{ with query "topk(1, up{job='tenure'})" }}{{ first . | label "instance" }}{{ end }}/runbook/failover-unreviewed
 
       - alert: TenureCopiesInDanger
         expr: max by (cluster, service) (sum without (fresh) (tenure_items_short{fresh=~"0|1"})) > 0
@@ -197,6 +227,8 @@ groups:
             One more failure could lose them. Run `tenure copies status --service {{ $labels.service }}` to see the progress of
             the repair, and bring back any storage node that is down.
           runbook: docs/runbook/items-under-replicated.md
+          runbook_url: >-
+            https://{{ with query "topk(1, up{job='tenure'})" }}{{ first . | label "instance" }}{{ end }}/runbook/items-under-replicated
 
       - alert: TenureHookStuck
         expr: max by (cluster, hook) (tenure_hook_delay_seconds) > 10
@@ -208,3 +240,5 @@ groups:
             The log of Tenure's leader says why a delivery failed. Check the program or URL that receives the events,
             and that the leader's server.toml has this hook.
           runbook: docs/runbook/hook-failing.md
+          runbook_url: >-
+            https://{{ with query "topk(1, up{job='tenure'})" }}{{ first . | label "instance" }}{{ end }}/runbook/hook-failing

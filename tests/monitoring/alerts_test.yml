@@ -6,7 +6,7 @@ tests:
     interval: 15s
     input_series:
       - { series: 'tenure_raft_has_leader', values: 1 0 1 1 0x8 }
-      - &up { series: 'up{job="tenure"}', values: 1x400 }
+      - &up { series: 'up{job="tenure", instance="10.0.0.1:7400"}', values: 1x400 }
     promql_expr_test:
       - { expr: &firing 'sum without (alertstate, severity) (ALERTS{alertstate="firing"})', eval_time: 15s }
       - expr: *firing
@@ -97,43 +97,81 @@ tests:
         exp_samples:
           - { labels: '{alertname="TenureSlowDisk", instance="often"}', value: 1 }
 
-  - name: a primary is missing, but not from a new service
+  - name: an outage raises one alert, for its cause
     interval: 15s
     input_series:
-      - { series: 'tenure_service_status{service="db"}', values: 0 2 0 2x8 }
-      - { series: 'tenure_service_epoch{service="db"}', values: 1x12 }
-      - { series: 'tenure_service_status{service="new"}', values: 2x12 }
-      - { series: 'tenure_service_epoch{service="new"}', values: 0x12 }
-      - { series: 'tenure_service_blocked{service="new", code="no-primary"}', values: 1x12 }
-      - { series: 'tenure_service_blocked{service="slow", code="primary-starting"}', values: 1x12 }
-      - { series: 'tenure_service_blocked{service="quiet", code="primary-silent"}', values: 1x12 }
-      - { series: 'tenure_service_blocked{service="db", code="replicas-missing"}', values: _ _ _ 1x8 }
+      - { series: 'tenure_service_status{service="db"}', values: 0 2 0 2x12 }
+      - { series: 'tenure_causes{level="critical", subject="service db", node="db-1", code="instance-down"}', values: _ 1 stale 1x12 }
       - *up
     promql_expr_test:
       - { expr: *firing, eval_time: 15s }
       - expr: *firing
-        eval_time: 60s
+        eval_time: 3m
         exp_samples:
-          - { labels: '{alertname="TenureServiceDown", service="db"}', value: 1 }
-      - expr: *firing
-        eval_time: 75s
-        exp_samples:
-          - { labels: '{alertname="TenureServiceDown", service="db"}', value: 1 }
-          - { labels: '{alertname="TenureServiceBlocked", service="db", code="replicas-missing"}', value: 1 }
+          - { labels: '{alertname="TenureCritical", subject="service db", node="db-1", code="instance-down"}', value: 1 }
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: TenureCritical
+        exp_alerts:
+          - exp_labels: { severity: critical, subject: service db, node: db-1, code: instance-down }
+            exp_annotations:
+              summary: service db on db-1 is the cause of an outage (instance-down).
+              description: Run `tenure status`. It says what to do, and what follows from this cause.
+              runbook: docs/runbook/instance-down.md
+              runbook_url: https://10.0.0.1:7400/runbook/instance-down
 
-  - name: the health lacks evidence, and a disk fills up
-    interval: 15s
+  - name: a service is down, and its cause keeps changing
+    interval: 5s
     input_series:
-      - { series: 'tenure_service_status{service="db"}', values: 3x8 }
-      - { series: 'tenure_findings{level="warning", subject="server 2", code="disk-low"}', values: 1x8 }
-      - { series: 'tenure_findings{level="warning", subject="server 3", code="server-behind"}', values: 1x8 }
+      - { series: 'tenure_service_status{service="db"}', values: 2x20 }
+      - { series: 'tenure_causes{level="critical", subject="service db", code="writes-failing"}', values: 1 stale }
       - *up
     promql_expr_test:
       - expr: *firing
         eval_time: 75s
         exp_samples:
-          - { labels: '{alertname="TenureServiceUnknown", service="db"}', value: 1 }
-          - { labels: '{alertname="TenureDiskProblem", subject="server 2", code="disk-low"}', value: 1 }
+          - { labels: '{alertname="TenureServiceDown", service="db"}', value: 1 }
+
+  - name: any warning that lasts is an alert, and a disk that fills up does not wait
+    interval: 15s
+    input_series:
+      - { series: 'tenure_causes{level="warning", subject="server 2", code="disk-low"}', values: 1x130 }
+      - { series: 'tenure_causes{level="warning", subject="service db", code="pledges-failing"}', values: 1x130 }
+      - { series: 'tenure_causes{level="unknown", subject="service web", code="no-agent"}', values: 1x130 }
+      - { series: 'tenure_causes{level="warning", subject="node db-1", code="node-patching"}', values: 1x130 }
+      - *up
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 75s
+        exp_samples:
+          - &disk { labels: '{alertname="TenureDiskLow", subject="server 2", code="disk-low"}', value: 1 }
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - *disk
+          - &pledges { labels: '{alertname="TenureWarning", subject="service db", code="pledges-failing"}', value: 1 }
+          - &agent { labels: '{alertname="TenureWarning", subject="service web", code="no-agent"}', value: 1 }
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - *disk
+          - *pledges
+          - *agent
+          - { labels: '{alertname="TenurePatchStuck", subject="node db-1", code="node-patching"}', value: 1 }
+
+  - name: a reboot in a patch night pages nobody
+    interval: 15s
+    input_series:
+      - { series: 'tenure_causes{level="warning", subject="node db-1", code="node-patching"}', values: 1x40 }
+      - { series: 'tenure_service_failover_ready{service="db"}', values: 0x40 }
+      - { series: 'tenure_service_status{service="db"}', values: 1x40 }
+      - { series: 'tenure_service_replicas_wanted{service="db"}', values: 2x40 }
+      - { series: 'tenure_raft_has_leader{instance="2"}', values: 1x40 }
+      - { series: 'tenure_raft_is_voter{instance="2"}', values: 1x40 }
+      - { series: 'tenure_raft_voters{instance="2"}', values: 3x40 }
+      - *up
+    promql_expr_test:
+      - { expr: *firing, eval_time: 10m }
 
   - name: a failover would fail, and that is no choice
     interval: 15s
@@ -155,20 +193,6 @@ tests:
         eval_time: 150s
         exp_samples:
           - { labels: '{alertname="TenureFailoverWouldFail", service="db"}', value: 1 }
-
-  - name: two nodes are silent, one in maintenance
-    interval: 15s
-    input_series:
-      - { series: 'tenure_node_up{node="db-1"}', values: 0x30 }
-      - { series: 'tenure_node_up{node="db-2"}', values: 0x30 }
-      - { series: 'tenure_node_lifecycle{node="db-2", lifecycle="maintenance"}', values: 1x30 }
-      - *up
-    promql_expr_test:
-      - { expr: *firing, eval_time: 4m }
-      - expr: *firing
-        eval_time: 5m
-        exp_samples:
-          - { labels: '{alertname="TenureNodeSilent", node="db-1"}', value: 1 }
 
   - name: one fresh copy is a danger, two are not
     interval: 15s

@@ -143,7 +143,7 @@ async fn the_forecast_comes_true_both_ways_and_every_named_metric_exists() {
     deployment.store(first).kill().expect("killed");
     let moved = [
         r#"change_outage_seconds_count{S,cause="exited"} = 1"#,
-        "receipts_unacknowledged{S} > 0",
+        "receipts_unreviewed{S} > 0",
     ];
     shows(server, &moved).await;
     deployment.store(first).start().expect("started");

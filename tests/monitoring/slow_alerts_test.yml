@@ -19,8 +19,8 @@ tests:
   - name: a failover and a pause are forgotten
     interval: 4m
     input_series:
-      - { series: 'tenure_receipts_unacknowledged{service="db"}', values: 0 1x400 }
-      - { series: 'tenure_paused{scope="node", name="db-1"}', values: 1x70 }
+      - { series: 'tenure_receipts_unreviewed{service="db"}', values: 0 1x400 }
+      - { series: 'tenure_causes{level="warning", subject="node db-1", code="automation-paused"}', values: 1x70 }
       - *up
     promql_expr_test:
       - { expr: *firing, eval_time: 1m }
@@ -32,9 +32,4 @@ tests:
         eval_time: 4h
         exp_samples:
           - { labels: '{alertname="TenurePrimaryMoved", service="db"}', value: 1 }
-          - { labels: '{alertname="TenureAutomationPaused", scope="node", name="db-1"}', value: 1 }
-      - expr: *firing
-        eval_time: 24h4m
-        exp_samples:
-          - { labels: '{alertname="TenurePrimaryMoved", service="db"}', value: 1 }
-          - { labels: '{alertname="TenureFailoverNotAcknowledged", service="db"}', value: 1 }
+          - { labels: '{alertname="TenureWorkUnfinished", subject="node db-1", code="automation-paused"}', value: 1 }

@@ -152,14 +152,10 @@ impl Trial {
         let [first, ..] = self.deployment.whole().await;
         self.deployment.store(first).kill().expect("killed");
         // After one more loss, no replica would be left to confirm a write.
-        self.fires(&[
-            "PrimaryMoved",
-            "FailoverNotAcknowledged",
-            "FailoverWouldFail",
-        ])
-        .await;
+        self.fires(&["PrimaryMoved", "Warning", "FailoverWouldFail"])
+            .await;
         self.deployment.store(first).start().expect("started");
-        self.run("service ack redis-server").await;
+        self.run("service review redis-server").await;
         self.ends("PrimaryMoved|FailoverWouldFail").await;
 
         let [primary, ..] = self.deployment.whole().await;
@@ -169,8 +165,10 @@ impl Trial {
         }
         self.fires(&["FailoverWouldFail"]).await;
         self.deployment.store(primary).kill().expect("killed");
-        self.fires(&["ServiceDown", "ServiceBlocked"]).await;
+        self.fires(&["Critical"]).await;
         for query in queries() {
+            // What follows this operator makes a panel show 0 while there is nothing to show.
+            let query = query.split(" or on () ").next().expect("a query");
             self.finds(&format!("last_over_time(({query})[10m:1s])"))
                 .await;
         }
@@ -179,7 +177,7 @@ impl Trial {
             .start()
             .expect("started");
         self.fires(&["WritesMaybeLost"]).await;
-        self.ends("ServiceDown|ServiceBlocked").await;
+        self.ends("Critical").await;
     }
 
     /// Runs one routine action. Every 18th action restarts a server, so at most three restarts
@@ -233,13 +231,7 @@ async fn each_alert_fires_on_its_fault() {
     trial.run("pause blobs --reason forgotten").await;
     storage_nodes.truncate(1);
     trial
-        .fires(&[
-            "AutomationPaused",
-            "HookStuck",
-            "NodeSilent",
-            "CopiesInDanger",
-            "ServiceUnknown",
-        ])
+        .fires(&["WorkUnfinished", "HookStuck", "Warning", "CopiesInDanger"])
         .await;
     trial.chat.answer(200);
     for line in [
@@ -250,11 +242,11 @@ async fn each_alert_fires_on_its_fault() {
         trial.run(line).await;
     }
     trial.break_the_service().await;
-    trial.ends("AutomationPaused|HookStuck|NodeSilent").await;
+    trial.ends("HookStuck").await;
 
     let log = trial.deployment.cluster.servers()[0].data().join("log");
     fs::rename(&log, log.with_extension("away")).expect("moved");
-    trial.fires(&["DiskProblem"]).await;
+    trial.fires(&["Critical"]).await;
     fs::rename(log.with_extension("away"), &log).expect("moved back");
 
     for _ in 0..4 {
@@ -275,6 +267,10 @@ async fn each_alert_fires_on_its_fault() {
             .expect("killed");
         trial.fires(&[alert]).await;
     }
+    // No fault here fills a disk, patches a machine or changes its cause. promtool tests those.
+    trial
+        .expected
+        .extend(["TenureDiskLow", "TenurePatchStuck", "TenureServiceDown"].map(str::to_owned));
     assert_eq!(
         trial.expected,
         alerts().map(str::to_owned).collect::<BTreeSet<_>>()
