@@ -23,7 +23,7 @@ guest() {
     ln -s pts/ptmx dev/ptmx
     mount --bind -o ro "$top/packages" mnt
     # Each part enables the databases that it needs.
-    [ -e ../booted ] || find etc/systemd/system/*.wants \( -name 'redis*' -o -name 'mariadb*' \) -delete
+    [ -e ../booted ] || find etc/systemd/system/*.wants \( -name 'redis*' -o -name 'mariadb*' -o -name 'keepalived*' \) -delete
     touch ../booted
     echo "db-$1" > etc/hostname
     printf '10.0.0.%s db-%s\n' 1 1 2 2 3 3 | sed "s/10.0.0.$1/127.0.1.1/; 1i 127.0.0.1 localhost" > etc/hosts
@@ -103,7 +103,9 @@ EOF
 }
 reconnect() { on "$1" 'nft delete table ip trial'; }
 
-## The deployment before Tenure: db-1 is the primary, and the others replicate from it
+## The deployment before Tenure: db-1 is the primary. The others replicate from it, or are empty if $shape is `single`
+
+is_replica() { [ "$1" != 1 ] && [ "$shape" = replicated ]; }
 
 redis_deployment() {
     on "$1" 'systemctl enable redis-server'
@@ -111,9 +113,9 @@ redis_deployment() {
 bind 10.0.0.$1 127.0.0.1
 requirepass change-me
 masterauth change-me
-$([ "$1" = 1 ] || echo replicaof 10.0.0.1 6379)
+$(! is_replica "$1" || echo replicaof 10.0.0.1 6379)
 EOF
-    [ "$1" = 1 ] || await on "$1" 'redis-cli ROLE | grep -x connected'
+    ! is_replica "$1" || await on "$1" 'redis-cli ROLE | grep -x connected'
 }
 
 mariadb_deployment() {
@@ -122,7 +124,7 @@ mariadb_deployment() {
 [mariadbd]
 bind-address = 10.0.0.$1
 skip-name-resolve
-server-id = $1
+server-id = ${2:-$1}
 log-bin = binlog
 log-slave-updates
 EOF
@@ -130,7 +132,7 @@ EOF
         on 1 mariadb <<< "CREATE DATABASE app; CREATE TABLE app.numbers (number BIGINT PRIMARY KEY);
             GRANT ALL ON app.* TO app IDENTIFIED BY 'change-me';
             GRANT REPLICATION SLAVE ON *.* TO replica IDENTIFIED BY 'change-me'"
-    else
+    elif is_replica "$1"; then
         on "$1" mariadb <<< "SET GLOBAL read_only = 1; CHANGE MASTER TO MASTER_HOST = '10.0.0.1', MASTER_USER = 'replica',
             MASTER_PASSWORD = 'change-me', MASTER_USE_GTID = slave_pos; START SLAVE"
         await on "$1" 'mariadb app -e "SELECT * FROM numbers"'

@@ -32,9 +32,9 @@ is_replicated() {
 
 warns_of_writer() { grep '10.0.0.100 write directly' <<< "$(on 1 'tenure status')"; }
 move_writer() {
-    await warns_of_writer
+    [ "$store" != redis ] || await warns_of_writer
     stop_writer
-    report 'adoption, until the status warns of the direct writer' "$counts" ' 0 refused, 0 lost'
+    report 'adoption, until the applications move' "$counts" ' 0 refused, 0 lost'
     start_writer 1
 }
 
@@ -150,7 +150,7 @@ lose_two_servers() {
     report_check 'after the restore'
 }
 
-# The writer stays in touch with the old primary. For Redis, a second one shows what happens without the proxy.
+# The writer stays in touch with the old primary. A second one shows what happens without the proxy.
 partition() {
     local old
     await may_fail_over

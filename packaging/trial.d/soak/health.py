@@ -27,8 +27,8 @@ def healthy_status():
     status = get("status")
     for finding in status["findings"] if status else []:
         # An old primary may return with writes that it never answered. Whether an answered one is lost, the load checks.
-        if finding["runbook"] in ("failover-unacknowledged", "writes-lost"):
-            tenure("service", "ack", finding["subject"]["values"]).wait()
+        if finding["runbook"] in ("failover-unreviewed", "writes-lost"):
+            tenure("service", "review", finding["subject"]["values"]).wait()
     # This warning is about the past, and lasts until the agent is restarted.
     return status if status and all(it["runbook"] == "data-replaced" for it in status["findings"]) else None
 
