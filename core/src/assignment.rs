@@ -245,8 +245,13 @@ impl Assignment {
 }
 
 impl MembershipRecord {
-    pub(crate) fn of(assignment: &Assignment) -> Self {
+    pub(crate) fn of(
+        assignment: &Assignment,
+        name_of: impl Fn(NodeId) -> Option<crate::NodeName>,
+    ) -> Self {
         let identities = assignment.identities.iter();
+        let members = assignment.in_sync.union(&assignment.syncing);
+        let names = members.filter_map(|node| Some((*node, name_of(*node)?)));
         Self {
             primary: assignment.primary,
             epoch: assignment.epoch,
@@ -258,6 +263,7 @@ impl MembershipRecord {
                 .map(|(node, identity)| (*node, identity.data))
                 .collect(),
             modified: assignment.modified,
+            names: names.collect(),
             signature: Signature::default(),
         }
     }

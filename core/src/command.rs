@@ -353,13 +353,14 @@ pub enum Command {
     #[n(32)] Batch(#[cbor(n(0), with = "batch")] Vec<Command>),
     /// A command on identities, invites or CAs.
     #[n(33)] Access(#[n(0)] Box<AccessCommand>),
-    /// Begins a new era, because the log lacks decisions. Each service with a primary then waits
-    /// for its roll call.
+    /// Begins a new era, because agents know of decisions that the log lacks.
     #[n(34)] BeginEra {
-        /// The present era, as the leader read it.
+        /// The present era, as the caller read it.
         #[n(0)] succeeds: Era,
         /// The latest era that an agent has heard of.
         #[n(1)] above: Era,
+        /// Whether each service with a primary then waits for its roll call.
+        #[n(2)] primaries: crate::recovery::PrimariesKnownTo,
     },
     /// Ends the roll call of a service, and takes over its result.
     #[n(35)] Adopt {
@@ -382,13 +383,14 @@ pub enum Command {
         /// The era that they follow.
         #[n(0)] era: Era,
     },
-    /// Gives an admin's word where a recovery has no proof. A restored log stops waiting for silent
-    /// agents, and the warning about a recovery that the leader made by itself ends.
+    /// Gives an admin's word where a recovery has no proof.
     #[n(39)] ConfirmRecovery {
         /// The present era, as the caller read it.
         #[n(0)] era: Era,
-        /// Also begins a new era above this one, which an agent has seen.
-        #[n(1)] after: Option<Era>,
+        /// What is added to the earlier assurances.
+        #[n(1)] assurances: crate::recovery::Assurances,
+        /// The nodes that no longer count as gone.
+        #[n(2)] back: BTreeSet<NodeName>,
     },
     /// Records the tables of `server.toml` that belong to the cluster.
     #[n(40)] ShareTables {

@@ -10,26 +10,15 @@
 //! When an era begins, watchers receive a new snapshot, and each catalog of items stays paused
 //! until an operator accepts it.
 
+use crate::id::NUMBERS_PER_ERA;
 use crate::limits::NODES_MAX;
-use crate::{Epoch, Incarnation, NodeId, Revision, ServerId};
-use minicbor::{Decode, Encode};
-use serde::{Deserialize, Serialize};
+use crate::{Epoch, Era, InEra, Incarnation, NodeId, Revision, ServerId};
 
-const REVISIONS_PER_ERA: u64 = 1_000_000_000_000;
-/// Epochs, terms and incarnations. Each takes a log entry, so they last as long as the revisions
-/// do.
-const NUMBERS_PER_ERA: u64 = REVISIONS_PER_ERA;
+const REVISIONS_PER_ERA: u64 = NUMBERS_PER_ERA;
 const NODES_PER_ERA: u64 = 1_000_000;
 // Removed nodes count toward the limit, so the ids of one era cannot reach those of the next.
 const _: () = assert!((NODES_MAX as u64) < NODES_PER_ERA);
 const SERVERS_PER_ERA: u64 = 100;
-
-/// How often a cluster has recovered from a lost log. The first era is 0.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-#[derive(Serialize, Deserialize, Encode, Decode)]
-#[cbor(transparent)]
-#[rustfmt::skip]
-pub struct Era(#[n(0)] pub u64);
 
 impl Era {
     /// Later eras would have revisions that JavaScript cannot hold.
@@ -65,13 +54,19 @@ impl Era {
         ServerId(self.0.saturating_mul(SERVERS_PER_ERA)).next()
     }
 
+    /// The epoch of the first promotion in this era.
+    #[must_use]
+    pub fn first_epoch(self) -> Epoch {
+        Epoch(self.floor()).next()
+    }
+
     /// The epoch that follows `epoch` in this era. A service that never had a primary begins
     /// with 1.
     #[must_use]
     pub fn epoch_after(self, epoch: Epoch) -> Epoch {
         match epoch {
             Epoch(0) => Epoch(1),
-            Epoch(_) => epoch.next().max(Epoch(self.floor())),
+            Epoch(_) => epoch.next().max(self.first_epoch()),
         }
     }
 
@@ -95,5 +90,33 @@ impl Incarnation {
     #[must_use]
     pub fn era(self) -> Era {
         Era(self.0 / NUMBERS_PER_ERA)
+    }
+}
+
+impl Epoch {
+    /// The epoch as `--epoch` takes it: the number, or `ERA:NUMBER` after a recovery.
+    #[must_use]
+    pub fn as_argument(self) -> String {
+        match InEra::from(self.0) {
+            InEra {
+                era: Era(0),
+                number,
+            } => number.to_string(),
+            InEra {
+                era: Era(era),
+                number,
+            } => format!("{era}:{number}"),
+        }
+    }
+
+    /// Reads the integer, or the result of [`Self::as_argument`].
+    #[must_use]
+    pub fn of_argument(text: &str) -> Option<Self> {
+        let Some((era, number)) = text.split_once(':') else {
+            return text.parse().ok().map(Self);
+        };
+        let era = Some(Era(era.parse().ok()?)).filter(|era| *era <= Era::LAST)?;
+        let number = Some(number.parse().ok()?).filter(|number| *number < NUMBERS_PER_ERA)?;
+        Some(Self(era.floor().saturating_add(number)))
     }
 }

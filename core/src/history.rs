@@ -98,7 +98,7 @@ pub enum HistoryEvent {
     /// A node or user came with a key that is newer than the restored log.
     #[n(25)] Readmitted(#[n(0)] Subject),
     /// An operator has confirmed the recovery that began this era.
-    #[n(27)] RecoveryConfirmed(#[n(0)] u64),
+    #[n(27)] RecoveryConfirmed { #[n(0)] gone: Vec<crate::NodeName>, #[n(1)] trusted: Vec<crate::NodeName>, #[n(2)] back: Vec<crate::NodeName> },
     /// A program has stopped on purpose. Nothing waits for it to come back.
     #[n(28)] Left(#[n(0)] NodeRef),
 }

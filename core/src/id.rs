@@ -1,8 +1,49 @@
 //! Numbers that identify or order things. Each has its own type, so the compiler catches a mix-up.
+//!
+//! `{}` prints the integer, which programs need. In a sentence, `{:#}` prints an epoch, a revision
+//! or an incarnation beside its era ([`InEra`]).
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+
+/// Each epoch, term and incarnation takes a log entry, so they last as long as the revisions do.
+pub(crate) const NUMBERS_PER_ERA: u64 = 1_000_000_000_000;
+
+/// How often a cluster has recovered from a lost log. The first era is 0.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
+#[cbor(transparent)]
+#[rustfmt::skip]
+pub struct Era(#[n(0)] pub u64);
+
+/// A revision, an epoch, a term or an incarnation as people read it, such as "3 of era 1" for
+/// 1000000000003. Programs get the integer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct InEra {
+    /// The era in which the number was given out.
+    pub era: Era,
+    /// The number above that era's floor.
+    pub number: u64,
+}
+
+impl From<u64> for InEra {
+    fn from(integer: u64) -> Self {
+        Self {
+            era: Era(integer / NUMBERS_PER_ERA),
+            number: integer % NUMBERS_PER_ERA,
+        }
+    }
+}
+
+impl fmt::Display for InEra {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.era {
+            Era(0) => write!(f, "{}", self.number),
+            Era(era) => write!(f, "{} of era {era}", self.number),
+        }
+    }
+}
 
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident) => {
@@ -30,7 +71,10 @@ macro_rules! number {
 
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                self.0.fmt(f)
+                match f.alternate() {
+                    true => InEra::from(self.0).fmt(f),
+                    false => self.0.fmt(f),
+                }
             }
         }
     };
@@ -91,7 +135,7 @@ impl Member {
 
 impl fmt::Display for Member {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "node {} (incarnation {})", self.node, self.incarnation)
+        write!(f, "node {} (incarnation {:#})", self.node, self.incarnation)
     }
 }
 

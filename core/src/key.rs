@@ -110,7 +110,7 @@ impl fmt::Display for Key {
             Self::Client(id) => write!(f, "client {id}"),
             Self::Automation => write!(f, "automation"),
             Self::Pause(scope) => write!(f, "pause of {scope}"),
-            Self::Receipt(service, epoch) => write!(f, "receipt of {service} at epoch {epoch}"),
+            Self::Receipt(service, epoch) => write!(f, "receipt of {service} at epoch {epoch:#}"),
             Self::StorageNode(service, node) => write!(f, "copies of {service} on node {node}"),
             Self::Floor(service) => write!(f, "floor of {service}"),
             Self::Rebalance(service) => write!(f, "rebalance of {service}"),

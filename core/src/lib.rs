@@ -91,11 +91,11 @@ pub use client::{ClientRecord, RequestId};
 pub use command::{Command, Envelope};
 pub use delivery::Delivery;
 pub use digest::Digest;
-pub use era::Era;
 pub use event::{Applied, Event};
 pub use history::{HistoryEntry, HistoryEvent};
 pub use id::{
-    ClientId, DataId, Epoch, Incarnation, LogIndex, Loss, Member, NodeId, Revision, ServerId,
+    ClientId, DataId, Epoch, Era, InEra, Incarnation, LogIndex, Loss, Member, NodeId, Revision,
+    ServerId,
 };
 pub use instance::{Health, Instance, InstanceRole, Report};
 pub use instance_facts::{

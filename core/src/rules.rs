@@ -104,7 +104,17 @@ impl State {
                 .get(id)
                 .is_some_and(|server| server.status == ServerStatus::Admitted),
             Principal::Node(id) => self.nodes.get(id).is_some_and(|node| node.is_present()),
-            Principal::User(_) => true,
+            Principal::User(_) => identity.sponsor.as_ref().is_none_or(|node| {
+                let node = self
+                    .access
+                    .identities
+                    .get(node)
+                    .filter(|node| match node.principal {
+                        Principal::Node(id) => self.believes(id),
+                        Principal::Server(_) | Principal::User(_) => false,
+                    });
+                node.is_some_and(|node| node.invite == identity.invite)
+            }),
         };
         require(is_present, Denied::Removed)?;
         require(!identity.revoked, Denied::Revoked)?;
@@ -216,11 +226,11 @@ impl Rules<'_> {
             | Command::Review { .. } => self.at_least(AccessRole::Operator),
             Command::SetSettings { .. }
             | Command::RaiseFeatureLevel { .. }
+            | Command::BeginEra { .. }
             | Command::ConfirmRecovery { .. }
             | Command::AdmitServer { .. }
             | Command::RetireServer { .. } => self.at_least(AccessRole::Admin),
             Command::BindServer { .. }
-            | Command::BeginEra { .. }
             | Command::Adopt { .. }
             | Command::TakeOver { .. }
             | Command::ShareTables { .. }
@@ -286,6 +296,10 @@ impl Rules<'_> {
                         .and(self.for_ephemeral_nodes(service))?;
                 }
                 self.is(by)
+            }
+            AccessCommand::KeyProxy { of, .. } => {
+                require(self.caller.sponsor.is_none(), Denied::NotOwn)?;
+                self.is(&Principal::Node(*of))
             }
             AccessCommand::AddCa { .. }
             | AccessCommand::RetireCas { .. }

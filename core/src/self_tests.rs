@@ -67,4 +67,6 @@ pub struct ProxyStatus {
     pub error: Option<Note>,
     /// The replicas that it would not reach after a failover.
     pub unreachable: Vec<Endpoint>,
+    /// Whether it gets no news from the servers, although its agent does.
+    pub is_cut_off: bool,
 }

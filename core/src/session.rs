@@ -10,7 +10,7 @@
 //! a change at once. Followers relay heartbeats to the leader and relay its grants back, so a
 //! partition between only a node and the leader does no harm.
 
-use crate::recovery::LeaderContact;
+use crate::recovery::{Allegiance, LeaderContact};
 use crate::store::{Acks, ReplicaKind};
 use crate::{
     ControlLoss, CopyOrder, DataId, Endpoint, Epoch, HighWaterMark, Incarnation, InstanceRole,
@@ -48,6 +48,15 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
+    /// Which log the agent follows.
+    #[must_use]
+    pub fn allegiance(&self) -> Allegiance {
+        Allegiance {
+            mark: self.high_water_mark,
+            contact: self.contact,
+        }
+    }
+
     /// The highest feature level that the agent supports. None for a program that has joined
     /// through the library.
     #[must_use]

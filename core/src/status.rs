@@ -19,7 +19,6 @@
 mod access;
 
 use crate::counting::count;
-use crate::recovery::RecoveryStage;
 use crate::{
     Cause, Completeness, Endpoint, Epoch, Era, Health, HistoryEvent, HookName, Instance,
     InstanceRole, Lifecycle, LogIndex, Millis, NodeId, NodeName, NodeRef, Note, PinKind, Scope,
@@ -181,6 +180,8 @@ pub enum Problem {
         listen: Note,
         why: Note,
     },
+    /// A proxy reaches no server, so it would miss the next change of its routes.
+    ProxyCutOff { node: NodeName, listen: Note },
     /// A proxy on `node` cannot connect to a replica that may become primary.
     ProxyMissesReplica {
         node: NodeName,
@@ -296,16 +297,22 @@ pub enum Problem {
     NoRecentBackup(Option<Timestamp>),
     /// The latest backup is older than the latest rotation of the CA.
     BackupBeforeRotation,
-    /// The restored servers have not taken over, because only `available` of `all` agents are free
-    /// to follow them.
-    AwaitsAgents { available: u64, all: u64 },
+    /// The restored servers have not taken over, and the agents of these nodes have not answered.
+    AwaitsAgents { silent: Vec<NodeName> },
     /// A node claims to know of later decisions in this era, but has no leader's signature for
     /// them.
     EraUnproven(Era),
-    /// A node follows other servers, which were restored into this era.
+    /// A node follows another lineage, whose servers it does not hear. It needs an era above this
+    /// one.
     FollowsOtherRestore(Era),
-    /// The leader has begun this era by itself, and no admin has confirmed that.
-    RecoveredByItself(Era),
+    /// A node gets its leases from the leader of another lineage, so two clusters are running.
+    LedByOtherServers,
+    /// A node proves that this log once went further, up to this era.
+    RemembersMore(Era),
+    /// An operator has said in a recovery that a node's machine is off.
+    DeclaredGone,
+    /// The agent of such a node is running.
+    GoneButRunning,
     /// A server cannot use one of the cluster's tables of `server.toml`.
     SettingOff { table: String, why: Note },
     /// A node has been away for a good part of `away_max`, which is this long.
@@ -535,9 +542,6 @@ impl State {
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
         let mut found = Vec::new();
-        if self.recovery().stage == RecoveryStage::Unconfirmed {
-            found.push(Problem::RecoveredByItself(self.era()).of(Subject::Servers, Warning));
-        }
         for pause in self.pauses().values() {
             let (until, reason) = (pause.until, pause.reason.clone());
             let subject = Subject::of_scope(self, &pause.scope);

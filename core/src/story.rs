@@ -6,7 +6,7 @@
 //!
 //! | finding | cause |
 //! |---|---|
-//! | a silent node, or a server or instance that is down | the planned work on its machine, or that machine's silence |
+//! | a silent node, or a server or instance that is down | the planned work or the recovery that keeps its machine away, or that machine's silence |
 //! | no quorum | a server that does not answer |
 //! | a blocked failover | the pause or the missing replica that blocks it, or else the primary's fault |
 //! | no writes, or too little redundancy | the fault of the primary, or else of another instance |
@@ -156,10 +156,18 @@ impl Scene<'_> {
         }
     }
 
-    /// A drain is not among these, because a drained machine goes on running.
+    /// What an operator has done that keeps a node away, which includes a recovery without it. A
+    /// drain is not among these, because a drained machine goes on running.
     fn planned_work(&self, node: &NodeName) -> Option<Place> {
         self.find(&node.into(), |what| {
-            matches!(what, Problem::NotActive { lifecycle, .. } if *lifecycle != crate::Lifecycle::Draining)
+            let is_of_recovery = matches!(
+                what,
+                Problem::DeclaredGone
+                    | Problem::GoneButRunning
+                    | Problem::LedByOtherServers
+                    | Problem::FollowsOtherRestore(_)
+            );
+            is_of_recovery || matches!(what, Problem::NotActive { lifecycle, .. } if *lifecycle != crate::Lifecycle::Draining)
         })
     }
 

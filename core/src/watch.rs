@@ -25,7 +25,7 @@ impl fmt::Display for Compacted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "events up to revision {} are no longer kept",
+            "events up to revision {:#} are no longer kept",
             self.oldest
         )
     }
@@ -59,7 +59,7 @@ impl Ring {
     pub fn push(&mut self, revision: Revision, events: Vec<Event>) {
         assert!(
             revision > self.latest(),
-            "revision {revision} comes after {}",
+            "revision {revision:#} comes after {}",
             self.latest()
         );
         // A cursor of an earlier era may come from the lost part of the log. These events would not

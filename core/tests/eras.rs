@@ -2,7 +2,10 @@
 
 use crate::fixture::*;
 use tenure_core::copies::CopiesCommand;
-use tenure_core::recovery::{AgentCounts, Census, LeaderContact, Lineage, Signature, Supersession};
+use tenure_core::recovery::{
+    AgentCounts, Census, LeaderContact, Lineage, PrimariesKnownTo, RecoveryStage, Signature,
+    Supersession,
+};
 use tenure_core::{
     Command, Created, Era, Heartbeat, Key, Moment, Note, Policy, RejectCode, Restore, Scope,
     ServerId, ServiceKind, Timestamp,
@@ -14,6 +17,8 @@ fn restore(world: &mut World) {
         stamp: Timestamp(1_000),
         lineage: Lineage(7),
         identities: tenure_core::RestoredIdentities::Keep,
+        above: Era(0),
+        gone: Default::default(),
     };
     let restored = restore.apply(&mut world.state, ServerId(7), endpoint(71), endpoint(72));
     restored.expect("restored");
@@ -84,9 +89,10 @@ fn a_node_that_joined_a_later_restore_returns_once_an_admin_has_chosen_this_log(
         name: node_name("b"),
     };
     assert_eq!(world.must_reject(back()).code, RejectCode::NotFound);
-    world.must(Command::ConfirmRecovery {
-        era: Era(1),
-        after: Some(member.incarnation.era()),
+    world.must(Command::BeginEra {
+        succeeds: Era(1),
+        above: member.incarnation.era(),
+        primaries: PrimariesKnownTo::Log,
     });
     world.must(back());
     let known = world.state.find_node(&named("b"));
@@ -116,19 +122,33 @@ fn no_counter_reaches_the_numbers_of_the_next_era() {
 }
 
 #[test]
-fn the_leader_alone_cannot_use_up_the_eras() {
+fn one_false_claim_cannot_use_up_the_eras() {
     let mut world = World::small();
-    let begin = |succeeds, above| Command::BeginEra {
-        succeeds: Era(succeeds),
+    let begin = |above| Command::BeginEra {
+        succeeds: Era(0),
         above: Era(above),
+        primaries: PrimariesKnownTo::Agents,
     };
-    world.must(begin(0, 499));
-    assert_eq!(
-        world.must_reject(begin(500, 500)).code,
-        RejectCode::LimitReached
-    );
+    assert_eq!(world.must_reject(begin(500)).code, RejectCode::LimitReached);
+    world.must(begin(499));
     restore(&mut world);
     assert_eq!(world.state.era(), Era(501));
+}
+
+#[test]
+fn people_read_a_small_number_beside_its_era() {
+    for (integer, read, argument) in [(3, "3", "3"), (2_000_000_000_003, "3 of era 2", "2:3")] {
+        let epoch = tenure_core::Epoch(integer);
+        assert_eq!(format!("{epoch:#}"), read);
+        assert_eq!(epoch.to_string(), integer.to_string());
+        assert_eq!(epoch.as_argument(), argument);
+        for text in [argument, &epoch.to_string()] {
+            assert_eq!(tenure_core::Epoch::of_argument(text), Some(epoch));
+        }
+    }
+    for wrong in ["", "1:", "1:2:3", "4001:1", "1:1000000000000"] {
+        assert_eq!(tenure_core::Epoch::of_argument(wrong), None);
+    }
 }
 
 #[test]
@@ -201,20 +221,19 @@ fn only_signed_promises_put_a_server_out() {
             beat.high_water_mark.revision = Era(1).first_revision();
             beat.high_water_mark.signature = Signature(signature);
         });
-        assert_eq!(counts.supersession(&world.state), expected);
+        assert_eq!(counts.supersession(RecoveryStage::Complete), expected);
     }
 }
 
 #[test]
-fn grants_from_before_a_restore_stop_it_only_until_it_has_taken_over() {
+fn a_copy_that_no_agent_follows_gives_way_to_the_living_cluster() {
     let mut world = World::small();
     restore(&mut world);
-    assert_eq!(
-        counts(&world, |_| ()).supersession(&world.state),
-        Some(Supersession::LedElsewhere)
-    );
-    world.must(Command::TakeOver { era: Era(1) });
-    assert_eq!(counts(&world, |_| ()).supersession(&world.state), None);
+    let counts = counts(&world, |_| ());
+    assert!(!counts.may_ask() && !counts.may_take_over());
+    for stage in [RecoveryStage::AwaitsAgents, RecoveryStage::Complete] {
+        assert_eq!(counts.supersession(stage), Some(Supersession::LedElsewhere));
+    }
 }
 
 #[test]
@@ -225,37 +244,23 @@ fn a_server_without_a_quorum_names_primaries_only_while_no_leader_moves_them() {
 }
 
 #[test]
-fn without_agents_the_copy_gives_way_and_never_the_original() {
-    let (original, mut copy, none) = (World::small(), World::small(), AgentCounts::default());
-    let neighbour = |world: &World| none.as_neighbour(&world.state).expect("it has taken over");
-    restore(&mut copy);
-    assert!(none.yields_to(&copy.state, neighbour(&original)));
-    copy.must(Command::TakeOver { era: Era(1) });
-    assert!(!none.yields_to(&original.state, neighbour(&copy)));
-}
-
-#[test]
-fn one_key_neither_stops_a_restore_nor_keeps_a_superseded_server_alive() {
-    let (old, mut restored) = (World::small(), World::small());
-    restore(&mut restored);
+fn one_key_stops_no_restore_and_no_majority_stops_a_server_that_an_agent_follows() {
     let thief_alone = AgentCounts {
         all: 1,
         led_elsewhere: 1,
         ..AgentCounts::default()
     };
-    assert_eq!(thief_alone.supersession(&restored.state), None);
-
-    restored.must(Command::TakeOver { era: Era(1) });
-    let of_three = |following| AgentCounts {
+    assert_eq!(thief_alone.supersession(RecoveryStage::AwaitsAgents), None);
+    let outvoted = AgentCounts {
         all: 3,
-        following,
+        following: 1,
+        hearing_other_leader: 2,
+        led_elsewhere: 2,
+        promised_elsewhere: 2,
         ..AgentCounts::default()
     };
-    let later = of_three(2)
-        .as_neighbour(&restored.state)
-        .expect("it has taken over");
-    assert!(of_three(1).yields_to(&old.state, later));
-    assert!(!of_three(2).yields_to(&old.state, later));
+    assert_eq!(outvoted.supersession(RecoveryStage::Complete), None);
+    assert!(!outvoted.is_disowned());
 }
 
 #[test]

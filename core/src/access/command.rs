@@ -52,4 +52,11 @@ pub enum AccessCommand {
         #[n(2)] services: BTreeSet<ServiceName>,
         #[n(3)] key: KeyEntry,
     },
+    /// Gives the proxies of a node a key of their own, in place of any earlier one.
+    #[n(13)] KeyProxy {
+        /// The node.
+        #[n(0)] of: crate::NodeId,
+        /// The key.
+        #[n(1)] key: KeyEntry,
+    },
 }

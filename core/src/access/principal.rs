@@ -19,6 +19,19 @@ pub enum Principal {
 }
 
 impl Principal {
+    /// The user as which the proxies of a node read their routes.
+    ///
+    /// # Panics
+    /// Never, because every id makes a valid name.
+    #[must_use]
+    pub fn proxy_of(node: NodeId) -> Self {
+        Self::User(
+            format!("proxy-of-node-{node}")
+                .parse()
+                .expect("a valid name"),
+        )
+    }
+
     /// Reads the text that `to_string` makes. None for any other text.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {

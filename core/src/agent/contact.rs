@@ -15,6 +15,10 @@ pub(super) struct Contact {
 }
 
 impl Contact {
+    pub fn latest(self) -> LeaderContact {
+        self.latest
+    }
+
     pub fn leased(&mut self) {
         (self.latest, self.unanswered_since) = (LeaderContact::Present, None);
     }

@@ -2,6 +2,7 @@
 //! directives say what each instance should be.
 
 use super::{Agent, AgentOutput, instance::Instance};
+use crate::recovery::Allegiance;
 use crate::{
     DesiredRole, Directive, Endpoint, Epoch, Grant, Member, Millis, Moment, NodeId, Pledger, lease,
 };
@@ -25,8 +26,12 @@ impl Agent {
         let meant = grant.member == self.start.member && grant.session == self.start.session;
         let (ballot, term) = (grant.high_water_mark.ballot(), grant.high_water_mark.term);
         let own = self.high_water_mark.ballot();
+        let allegiance = Allegiance {
+            mark: self.high_water_mark,
+            contact: self.contact.latest(),
+        };
         let is_news =
-            ballot.supersedes(own) || (ballot == own && (term, grant.number) > self.heard);
+            allegiance.admits(ballot) || (ballot == own && (term, grant.number) > self.heard);
         if !meant || !is_news {
             return;
         }

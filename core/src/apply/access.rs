@@ -78,6 +78,7 @@ pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessComma
             services,
             key,
         } => sponsor(change, by, name, services, *key),
+        AccessCommand::KeyProxy { of, key } => key_proxy(change, *of, *key),
     }
 }
 
@@ -180,6 +181,39 @@ fn sponsor(
             USUAL_WEIGHT,
         )?;
     }
+    put(change, identity)
+}
+
+/// The identity has no service, so it may only read the topology. It is valid for as long as the
+/// node's own identity from the same join token (`State::identity`).
+fn key_proxy(change: &mut Change<'_>, of: NodeId, key: KeyEntry) -> ApplyResult {
+    let (_, node) = changeable(change, &Principal::Node(of))?;
+    let principal = Principal::proxy_of(of);
+    if let Ok((subject, earlier)) = changeable(change, &principal) {
+        if earlier.sponsor.as_ref() != Some(&node.principal) {
+            return Err(Reject::new(RejectCode::AlreadyExists, subject));
+        }
+        // Otherwise the agent would hand the next key to the same thief at once.
+        if earlier.revoked && earlier.invite == node.invite {
+            return Err(Reject::denied(subject, Denied::Revoked));
+        }
+    }
+    let identity = Identity {
+        principal,
+        rights: Rights {
+            role: AccessRole::Service,
+            services: BTreeSet::new(),
+        },
+        key,
+        next: None,
+        until: None,
+        lasts: None,
+        keys_modified: None,
+        sponsor: Some(node.principal),
+        revoked: false,
+        invite: node.invite,
+        modified: change.revision,
+    };
     put(change, identity)
 }
 

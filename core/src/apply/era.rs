@@ -1,9 +1,11 @@
 //! Commands that recover from a lost log. The backup gives the intent, and the nodes give the
 //! facts.
 
-use super::{ApplyResult, assignment::assignment, failover, unchanged, within_limit};
+use super::{ApplyResult, assignment::assignment, at_most, failover, unchanged, within_limit};
 use crate::access::{AccessKey, Principal};
-use crate::recovery::{ERAS_AHEAD_MAX, Lineage, Recovery, RecoveryStage};
+use crate::recovery::{
+    ASSURED_MAX, Assurances, ERAS_AHEAD_MAX, Lineage, PrimariesKnownTo, Recovery, RecoveryStage,
+};
 use crate::{
     Assignment, Attributes, Command, Endpoint, Envelope, Epoch, Era, Health, Incarnation, Instance,
     Key, Lifecycle, LogIndex, Loss, Member, MembershipRecord, NodeId, NodeName, NodeRecord,
@@ -11,15 +13,17 @@ use crate::{
     ServerId, ServerRecord, ServerStatus, ServiceName, Settings, State, Subject, Timestamp,
     Topology, change::Change, limits::NODES_MAX, topology,
 };
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Begins an era by the leader's own decision.
-pub(super) fn begin(change: &mut Change<'_>, succeeds: Era, above: Era) -> ApplyResult {
-    let mut recovery = recovery_in(change, succeeds)?;
-    enter_era(change, above, recovery.confirmed)?;
-    if !change.state.awaits_agents() {
-        recovery.stage = RecoveryStage::Unconfirmed;
-    }
+pub(super) fn begin(
+    change: &mut Change<'_>,
+    succeeds: Era,
+    above: Era,
+    primaries: PrimariesKnownTo,
+) -> ApplyResult {
+    let recovery = recovery_in(change, succeeds)?;
+    enter_era(change, above, primaries)?;
     put_recovery(change, recovery)
 }
 
@@ -32,24 +36,19 @@ pub(super) fn take_over(change: &mut Change<'_>, era: Era) -> ApplyResult {
     put_recovery(change, recovery)
 }
 
-pub(super) fn confirm(change: &mut Change<'_>, era: Era, after: Option<Era>) -> ApplyResult {
-    let before = recovery_in(change, era)?;
-    let confirmed = match after {
-        // A repeated command must not begin one more era.
-        Some(after) if after >= era => enter_era(change, after, era)?,
-        Some(_) | None => era,
-    };
-    let stage = match change.state.awaits_agents() {
-        true => RecoveryStage::AwaitsAgents,
-        false => RecoveryStage::Complete,
-    };
-    let recovery = Recovery {
-        stage,
-        confirmed,
-        others_are_gone: before.others_are_gone || change.state.awaits_agents(),
-        ..before
-    };
-    if recovery == before {
+pub(super) fn confirm(
+    change: &mut Change<'_>,
+    era: Era,
+    added: &Assurances,
+    back: &BTreeSet<NodeName>,
+) -> ApplyResult {
+    let mut recovery = recovery_in(change, era)?;
+    let Assurances { gone, trusted } = &mut recovery.assurances;
+    gone.extend(added.gone.iter().cloned());
+    gone.retain(|node| !back.contains(node));
+    trusted.extend(added.trusted.iter().cloned());
+    at_most(Subject::Nodes, gone.len().max(trusted.len()), ASSURED_MAX)?;
+    if recovery == *change.state.recovery() {
         return Ok(None);
     }
     put_recovery(change, recovery)
@@ -61,7 +60,7 @@ fn recovery_in(change: &Change<'_>, era: Era) -> Result<Recovery, Reject> {
     if now != era {
         return Err(Reject::new(RejectCode::Changed, Subject::Cluster).values(era.0, now.0));
     }
-    Ok(change.state.recovery())
+    Ok(change.state.recovery().clone())
 }
 
 fn put_recovery(change: &mut Change<'_>, recovery: Recovery) -> ApplyResult {
@@ -74,11 +73,15 @@ fn put_recovery(change: &mut Change<'_>, recovery: Recovery) -> ApplyResult {
     Ok(None)
 }
 
-/// Moves to an era above the present one and `above`, and returns it. `confirmed` is the latest era
-/// that an admin knows of.
-fn enter_era(change: &mut Change<'_>, above: Era, confirmed: Era) -> Result<Era, Reject> {
-    let era = Era(change.state.era().max(above).0.saturating_add(1));
-    let last = Era::LAST.min(Era(confirmed.0.saturating_add(ERAS_AHEAD_MAX)));
+/// Moves to an era above the present one and `above`.
+fn enter_era(
+    change: &mut Change<'_>,
+    above: Era,
+    primaries: PrimariesKnownTo,
+) -> Result<(), Reject> {
+    let now = change.state.era();
+    let era = Era(now.max(above).0.saturating_add(1));
+    let last = Era::LAST.min(Era(now.0.saturating_add(ERAS_AHEAD_MAX)));
     if era > last {
         let reject = Reject::new(RejectCode::LimitReached, Subject::Cluster);
         return Err(reject.values(last.0, era.0));
@@ -97,18 +100,18 @@ fn enter_era(change: &mut Change<'_>, above: Era, confirmed: Era) -> Result<Era,
     for key in Vec::from_iter(clients.chain(invites)) {
         change.delete(&key);
     }
-    for record in suspensions(change.state, modified) {
+    for record in suspensions(change.state, primaries, modified) {
         change.put(record);
     }
-    Ok(era)
+    Ok(())
 }
 
 /// The records that keep the leader from acting on what the log knows of each service.
-fn suspensions(state: &State, modified: Revision) -> Vec<Record> {
+fn suspensions(state: &State, primaries: PrimariesKnownTo, modified: Revision) -> Vec<Record> {
     let suspension = |(name, policy): (&ServiceName, Policy)| match policy {
-        Policy::Primary(_) if !is_manual(state, name) => {
+        Policy::Primary(_) if primaries == PrimariesKnownTo::Agents && !is_manual(state, name) => {
             let now = state.assignment(name)?;
-            let known = || Box::new(MembershipRecord::of(now));
+            let known = || Box::new(state.membership_record(now));
             Some(Record::Assignment(Arc::new(Assignment {
                 epoch: now.epoch,
                 loss: now.loss,
@@ -291,9 +294,6 @@ fn add_lost(change: &mut Change<'_>, id: NodeId, name: &NodeName) -> Result<Node
 /// Without the CA's key no agent can prove its era, so a restore skips more eras than ordinary
 /// restores use.
 const ERAS_SKIPPED: u64 = 50;
-const MILLIS_PER_INDEX: u64 = 4;
-/// With a wrong clock, the revisions would otherwise run into the next era.
-const INDEX_MAX: u64 = 900_000_000_000;
 
 /// An operator's restore: one server goes on alone, with a state that may be old.
 #[derive(Debug, Clone)]
@@ -306,6 +306,10 @@ pub struct Restore {
     pub lineage: Lineage,
     /// What becomes of the certificate authorities and the identities.
     pub identities: RestoredIdentities,
+    /// The latest era that an agent has proved to the operator.
+    pub above: Era,
+    /// The nodes whose machines are off, by the operator's word.
+    pub gone: BTreeSet<NodeName>,
 }
 
 /// What a restore does with the certificate authorities and the identities that they have signed.
@@ -380,7 +384,7 @@ impl Restore {
             state.put(Record::Server(Arc::new(unbound)));
         }
         state.access.identities.remove(&Principal::Server(server));
-        let (succeeds, mut above) = (state.era(), state.era());
+        let (succeeds, mut above) = (state.era(), state.era().max(self.above));
         if self.identities == RestoredIdentities::Forget {
             let forgotten = std::mem::take(&mut state.access);
             if !forgotten.cas.is_empty() {
@@ -390,15 +394,26 @@ impl Restore {
         Arc::make_mut(&mut state.settings).recovery = Some(Recovery {
             lineage: self.lineage,
             stage: RecoveryStage::AwaitsAgents,
-            confirmed: Era(above.0.saturating_add(1)),
-            others_are_gone: false,
+            assurances: Assurances::default(),
         });
-        // An earlier restore of this backup may have used the same era. Agents prove that, but a
-        // cluster without any agent cannot find out. For its watchers, an index that grows with
-        // time is the only chance to stay ahead of their cursors.
-        let index = LogIndex((self.stamp.0 / MILLIS_PER_INDEX).min(INDEX_MAX));
-        state.resume_at(state.applied.max(index), state.revision);
-        self.commit(state, Command::BeginEra { succeeds, above })
+        let begin = Command::BeginEra {
+            succeeds,
+            above,
+            primaries: PrimariesKnownTo::Agents,
+        };
+        self.commit(state, begin)?;
+        if self.gone.is_empty() {
+            return Ok(());
+        }
+        let confirm = Command::ConfirmRecovery {
+            era: state.era(),
+            assurances: Assurances {
+                gone: self.gone.clone(),
+                trusted: BTreeSet::new(),
+            },
+            back: BTreeSet::new(),
+        };
+        self.commit(state, confirm)
     }
 
     fn commit(&self, state: &mut State, command: Command) -> Result<(), Reject> {

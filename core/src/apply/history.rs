@@ -6,6 +6,9 @@ use crate::{
     Command, Detail, Envelope, HistoryEntry, HistoryEvent as Event, NodeRef, Note, State, Subject,
 };
 
+/// The most nodes that one entry of the history names in each of its lists.
+const NAMED_MAX: usize = 16;
+
 /// The entry for a command that has changed the state.
 pub(super) fn entry(state: &State, envelope: &Envelope) -> Option<HistoryEntry> {
     let commands = if let Command::Batch(commands) = &envelope.command {
@@ -48,8 +51,12 @@ fn event(state: &State, command: &Command) -> Option<Event> {
         Command::DismissNode { member } => Event::Removed(Subject::Node(state.named(member.node))),
         Command::JoinNode { node, .. } => Event::Joined(named(node)),
         Command::ReturnNode { name, .. } => Event::Joined(name.into()),
-        Command::BeginEra { .. } | Command::ConfirmRecovery { after: Some(_), .. } => Event::EraBegun(state.era().0),
-        Command::ConfirmRecovery { era, after: None } => Event::RecoveryConfirmed(era.0),
+        Command::BeginEra { .. } => Event::EraBegun(state.era().0),
+        Command::ConfirmRecovery { assurances, back, .. } => Event::RecoveryConfirmed {
+            gone: Vec::from_iter(assurances.gone.iter().take(NAMED_MAX).cloned()),
+            trusted: Vec::from_iter(assurances.trusted.iter().take(NAMED_MAX).cloned()),
+            back: Vec::from_iter(back.iter().take(NAMED_MAX).cloned()),
+        },
         Command::Adopt { service, membership_record, .. } => Event::Recovered {
             service: service.clone(),
             primary: membership_record.primary.map(|primary| state.named(primary.node)),
@@ -130,6 +137,9 @@ fn access_event(state: &State, what: &AccessCommand) -> Option<Event> {
         // This happens at each start of a process, and must not push the acts of admins out of the
         // history.
         AccessCommand::Sponsor { name, .. } => Event::Added(name.into()),
+        AccessCommand::KeyProxy { of, .. } => {
+            Event::Enrolled(state.subject(&crate::access::Principal::proxy_of(*of)))
+        }
         AccessCommand::Renew { of, .. } => Event::KeyRenewed(state.subject(of)),
         AccessCommand::Readmit { of, .. } => Event::Readmitted(state.subject(of)),
         AccessCommand::Confirm { .. } => return None,

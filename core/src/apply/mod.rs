@@ -257,10 +257,18 @@ fn run(change: &mut Change<'_>, envelope: &Envelope, command: &Command) -> Apply
         | Command::NoteReturn { .. }
         | Command::Review { .. } => failover::run(change, envelope.stamp, command),
         Command::Copies { service, what } => copies::run(change, service, what),
-        Command::BeginEra { succeeds, above } => era::begin(change, *succeeds, *above),
+        Command::BeginEra {
+            succeeds,
+            above,
+            primaries,
+        } => era::begin(change, *succeeds, *above, *primaries),
         Command::DismissNode { member } => ephemeral::dismiss(change, *member),
         Command::TakeOver { era } => era::take_over(change, *era),
-        Command::ConfirmRecovery { era, after } => era::confirm(change, *era, *after),
+        Command::ConfirmRecovery {
+            era,
+            assurances,
+            back,
+        } => era::confirm(change, *era, assurances, back),
         Command::Adopt {
             service,
             expected,

@@ -351,8 +351,8 @@ pub(super) fn proxy_facts(ctx: Context<'_>, cluster: &Cluster, service: &Service
         .collect()
 }
 
-/// The proxies that serve nobody. The service is down for its applications if no proxy to its
-/// primary is left.
+/// The proxies that serve nobody, or would miss a failover. The service is down for its
+/// applications if no proxy to its primary is left.
 pub(super) fn of_proxies(
     ctx: Context<'_>,
     cluster: &Cluster,
@@ -364,11 +364,14 @@ pub(super) fn of_proxies(
         .iter()
         .any(|(_, proxy)| proxy.role == InstanceRole::Primary && proxy.error.is_none());
     let finding = |(node, proxy): &(NodeId, &ProxyStatus)| {
-        let problem = Problem::ProxyFails {
-            why: proxy.error.clone()?,
-            node: ctx.name_of(*node),
-            listen: proxy.listen.clone(),
+        let (node, listen) = (ctx.name_of(*node), proxy.listen.clone());
+        let Some(why) = proxy.error.clone() else {
+            let problem = Problem::ProxyCutOff { node, listen };
+            return proxy
+                .is_cut_off
+                .then(|| problem.of(service.into(), Warning));
         };
+        let problem = Problem::ProxyFails { why, node, listen };
         let is_outage = proxy.role == InstanceRole::Primary && !can_write;
         Some(problem.of(service.into(), if is_outage { Critical } else { Warning }))
     };

@@ -38,6 +38,13 @@ pub enum ControllerInput {
         /// The heartbeat, with the reports of the member's instances.
         beat: Heartbeat,
     },
+    /// An agent of another lineage has answered this server's call.
+    Answered {
+        /// The agent's node.
+        node: crate::NodeId,
+        /// Which log the agent follows.
+        allegiance: crate::recovery::Allegiance,
+    },
     /// A member's session has lost its connection with this server.
     SessionEnded {
         /// The member whose session has ended.

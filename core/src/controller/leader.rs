@@ -79,6 +79,12 @@ impl LeaderState {
             ControllerInput::Heartbeat { via, member, beat } => {
                 self.on_heartbeat(ctx, via, member, beat)
             }
+            ControllerInput::Answered { node, allegiance } => {
+                let own = self.latest_mark(ctx);
+                self.cluster
+                    .witnesses
+                    .hear_answer(ctx, node, allegiance, own);
+            }
             ControllerInput::SessionEnded { member, session } => {
                 self.cluster.members.end(member, session)
             }
@@ -129,13 +135,10 @@ impl LeaderState {
     }
 
     fn recover_if_due(&mut self, ctx: Context<'_>) {
-        let Cluster {
-            witnesses, lease, ..
-        } = &self.cluster;
         if self
             .recovery_proposed_at
             .is_none_or(|at| ctx.now.since(at) >= RETRY_AFTER)
-            && let Some(command) = witnesses.decision(ctx, lease.confirmed_at())
+            && let Some(command) = self.cluster.witnesses.decision(ctx)
         {
             self.recovery_proposed_at = Some(ctx.now);
             self.effects.propose(Proposal::Recovery, command);
@@ -207,6 +210,14 @@ impl LeaderState {
         }
     }
 
+    /// The mark of this leader's latest grant, without a signature.
+    fn latest_mark(&self, ctx: Context<'_>) -> HighWaterMark {
+        HighWaterMark {
+            grant: self.effects.latest_number(),
+            ..ctx.high_water_mark(self.cluster.term)
+        }
+    }
+
     fn on_heartbeat(
         &mut self,
         ctx: Context<'_>,
@@ -218,15 +229,15 @@ impl LeaderState {
             return;
         }
         let (session, sequence) = (beat.session, beat.sequence);
-        let own = HighWaterMark {
-            grant: self.effects.latest_number(),
-            ..ctx.high_water_mark(self.cluster.term)
-        };
+        let own = self.latest_mark(ctx);
         let witnesses = &mut self.cluster.witnesses;
         witnesses.hear(ctx, member.node, &beat, own);
         // The agent either lies or ignores this leader. In both cases it is no better than a silent
         // one.
-        if let Some(AgentEvidence::Unproven(_)) = witnesses.of(member.node) {
+        if !matches!(
+            witnesses.of(member.node),
+            None | Some(AgentEvidence::SetBack(_))
+        ) {
             return;
         }
         let may_answer = witnesses.may_answer(ctx, member.node, &beat);

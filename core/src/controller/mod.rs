@@ -151,6 +151,7 @@ impl Controller {
             | ControllerInput::LeaderlessSince(_)
             | ControllerInput::RelayAlive(_)
             | ControllerInput::Heartbeat { .. }
+            | ControllerInput::Answered { .. }
             | ControllerInput::SessionEnded { .. }
             | ControllerInput::Doubled(_)
             | ControllerInput::Applied
@@ -267,7 +268,11 @@ impl Controller {
         let unheard = heard.iter().flat_map(|hearing| hearing.findings(state));
         Some(
             unheard
-                .chain(cluster.witnesses.findings(ctx))
+                .chain(
+                    cluster
+                        .witnesses
+                        .findings(ctx, cluster.lease.confirmed_at()),
+                )
                 .chain(cluster.old_agents.findings(ctx))
                 .chain(findings::of_agents(ctx, cluster, answering))
                 .collect(),

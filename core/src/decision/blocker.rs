@@ -47,11 +47,13 @@ pub enum Blocker {
     LaterEpoch { node: NodeName, heard: Epoch, own: Epoch },
     /// The agent of `node` has heard of later entries than the log has.
     SetBack { node: NodeName },
-    /// The agent of `node` follows servers that were restored later than these.
+    /// The agent of `node` follows the servers of another lineage.
     Superseded { node: NodeName },
     /// The agent of `node` claims to know of later decisions, but has no leader's signature for
     /// them.
     ClaimUnproven { node: NodeName },
+    /// No agent has a signed record, and the latest one is that of `node`, which names `primary`.
+    RecordUnproven { node: NodeName, primary: Option<NodeName> },
     /// The service recovers from a lost log, and these nodes have not answered. If none is missing,
     /// no instance knows the latest primary, or the result is on its way into the log.
     RollCall { service: ServiceName, missing: Vec<NodeName> },
@@ -169,6 +171,7 @@ impl Blocker {
             | Self::SetBack { .. }
             | Self::Superseded { .. }
             | Self::ClaimUnproven { .. }
+            | Self::RecordUnproven { .. }
             | Self::RollCall { .. } => BlockerKind::LogIsOld,
             Self::Unguarded { .. } => BlockerKind::Unguarded,
             Self::NotThatKind { .. } => BlockerKind::NotThatKind,

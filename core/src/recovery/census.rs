@@ -2,17 +2,19 @@
 //! or must stop.
 
 use super::signature::Signature;
-use super::{LeaderContact, Lineage, RecoveryStage};
+use super::{Allegiance, LeaderContact, RecoveryStage};
 use crate::access::Principal;
 use crate::{
-    Era, Health, Heartbeat, HighWaterMark, MembershipRecord, Millis, Moment, NodeId, ServiceName,
-    State,
+    Health, Heartbeat, HighWaterMark, MembershipRecord, Millis, Moment, NodeId, ServiceName, State,
 };
 use std::collections::BTreeMap;
 
 /// An agent still reports its leader for a moment after that leader has died. A report that lasts
 /// this long proves life.
-const LED_FOR: Millis = Millis(1_500);
+pub(crate) const LED_FOR: Millis = Millis(1_500);
+/// Another cluster that was known to be alive counts as running for this long after its agents have
+/// lost their leader.
+pub const STALL_MAX: Millis = Millis(10_000);
 
 /// The secret that the servers of a cluster share, and that a backup preserves. The core itself
 /// does no cryptography.
@@ -50,8 +52,8 @@ struct Heard {
 pub struct AgentCounts {
     /// All agents that count, whether they are heard or not.
     pub all: usize,
-    /// Those that run an instance. If there are none, the others count in their place.
-    pub with_instances: usize,
+    /// Those that an operator has declared gone, and that are not available.
+    pub gone: usize,
     /// Whether `all` has only the nodes that happen to be heard. One thief could be a majority of
     /// those, so they stop nobody.
     pub is_partial: bool,
@@ -69,25 +71,13 @@ pub struct AgentCounts {
     pub with_later_epoch: usize,
     /// Those whose leader is of this lineage, and has a later revision than this state.
     pub led_ahead: usize,
-    /// Those that get leases from a leader of another lineage.
+    /// Those whose latest word is that they hear a leader of another lineage.
+    pub hearing_other_leader: usize,
+    /// Those that have said so for longer than the death of that leader could explain.
     pub led_elsewhere: usize,
     /// Those that have promised themselves to another lineage in this era or a later one, and so
     /// ignore this log.
     pub promised_elsewhere: usize,
-}
-
-/// What a server with a quorum says about its log, when a server without agents asks it.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
-)]
-pub struct Neighbour {
-    /// Whether most of its agents follow it. The fields are compared in this order, and the greater
-    /// log stays.
-    pub is_followed: bool,
-    /// Its present era.
-    pub era: Era,
-    /// Its lineage.
-    pub lineage: Lineage,
 }
 
 /// Why a server must give way to another log.
@@ -102,7 +92,25 @@ pub enum Supersession {
 impl Census {
     /// Notes a heartbeat.
     pub fn hear(&mut self, now: Moment, node: NodeId, beat: &Heartbeat) {
-        let (mark, contact) = (beat.high_water_mark, beat.contact);
+        let records = beat.statuses.iter().filter_map(|status| {
+            let record = status.membership_record.clone()?;
+            Some((status.service.clone(), record))
+        });
+        self.note(now, node, beat.allegiance(), records.collect());
+    }
+
+    /// Notes what an agent of another lineage has answered to a server's call.
+    pub fn hear_answer(&mut self, now: Moment, node: NodeId, allegiance: Allegiance) {
+        self.note(now, node, allegiance, Vec::new());
+    }
+
+    fn note(
+        &mut self,
+        now: Moment,
+        node: NodeId,
+        Allegiance { mark, contact }: Allegiance,
+        records: Vec<(ServiceName, MembershipRecord)>,
+    ) {
         let is_same =
             |heard: &&Heard| heard.contact == contact && heard.mark.lineage == mark.lineage;
         let since = self
@@ -110,22 +118,20 @@ impl Census {
             .get(&node)
             .filter(is_same)
             .map_or(now, |heard| heard.since);
-        let statuses = beat.statuses.iter();
         let heard = Heard {
-            records: statuses
-                .filter_map(|status| {
-                    status
-                        .membership_record
-                        .clone()
-                        .map(|record| (status.service.clone(), record))
-                })
-                .collect(),
+            records,
             at: now,
             mark,
             contact,
             since,
         };
         self.heard.insert(node, heard);
+    }
+
+    /// Whether a node's agent has spoken lately.
+    #[must_use]
+    pub fn has_heard(&self, node: NodeId) -> bool {
+        self.heard.contains_key(&node)
     }
 
     /// Forgets the agents that have fallen silent, and those whose word no longer counts. Call this
@@ -141,10 +147,8 @@ impl Census {
     pub fn count(&self, state: &State, key: &dyn LeaderKey) -> AgentCounts {
         let nodes = state.nodes().keys().copied();
         let mut counted = Vec::from_iter(nodes.filter(|node| self.counts(state, *node)));
-        let with_instances = counted.len();
-        let is_partial =
-            counted.is_empty() || (state.awaits_agents() && state.recovery().others_are_gone);
-        if counted.is_empty() {
+        let is_partial = counted.is_empty();
+        if is_partial {
             // A backup can be older than all instances. The nodes of one shared login count as one.
             let mut sponsors = std::collections::BTreeSet::new();
             counted.extend(self.heard.keys().filter(|node| {
@@ -154,12 +158,18 @@ impl Census {
             }));
         }
         let (mut own, mut others, mut proven) = (Vec::new(), Vec::new(), Vec::new());
+        let mut gone = counted.clone();
+        gone.retain(|node| state.is_declared_gone(*node));
         for (node, heard) in counted
             .iter()
             .filter_map(|node| self.heard.get_key_value(node))
         {
             let is_signed = key.verify(state, &heard.mark.statement(*node), heard.mark.signature);
-            if is_signed && heard.mark.lineage == state.recovery().lineage {
+            let is_own = is_signed && heard.mark.lineage == state.recovery().lineage;
+            if is_own || heard.contact == LeaderContact::Lost {
+                gone.retain(|other| other != node);
+            }
+            if is_own {
                 own.push(heard);
                 continue;
             }
@@ -174,7 +184,7 @@ impl Census {
         let leaderless = count(&others, &|heard| heard.contact == LeaderContact::Lost);
         AgentCounts {
             all: counted.len(),
-            with_instances,
+            gone: gone.len(),
             is_partial,
             led_ahead: count(&own, &|heard| {
                 heard.is_led() && heard.mark.revision > state.revision()
@@ -185,6 +195,7 @@ impl Census {
             leaderless_here: count(&own, &|heard| heard.contact == LeaderContact::Lost),
             with_later_epoch: count(&own, &|heard| heard.proves_later_epoch(state, key)),
             led_here: count(&own, &Heard::is_led),
+            hearing_other_leader: count(&proven, &|heard| heard.contact == LeaderContact::Present),
             led_elsewhere: count(&proven, &Heard::is_led),
             promised_elsewhere: count(&proven, &|heard| heard.mark.revision.era() >= state.era()),
         }
@@ -199,21 +210,7 @@ impl Census {
         if self.heard.contains_key(&node) {
             return instances.next().is_some() && state.sponsor_of(node).is_none();
         }
-        if state.is_ephemeral(node) || state.has_node_left(node) {
-            return false;
-        }
-        let is_expected = match state.recovery().stage {
-            RecoveryStage::AwaitsAgents if state.recovery().others_are_gone => false,
-            // A restore must not wait for the nodes that were already lost at the time of its
-            // backup.
-            RecoveryStage::AwaitsAgents => instances.any(|instance| {
-                instance.report.facts.from_agent && instance.report.health != Health::Unknown
-            }),
-            RecoveryStage::Complete | RecoveryStage::Unconfirmed => {
-                instances.any(|instance| instance.report.facts.from_agent)
-            }
-        };
-        is_expected && state.believes(node)
+        state.expects_agent(node)
     }
 }
 
@@ -239,53 +236,56 @@ impl AgentCounts {
         agents > self.all / 2
     }
 
-    /// Why a server with this state must stop, if the agents have chosen another log.
+    /// The agents for which a restored log waits.
     #[must_use]
-    pub fn supersession(&self, state: &State) -> Option<Supersession> {
-        // A restored log may still outbid a promise, and a log that has taken over wins back the
-        // agents of earlier eras.
-        let (agents, why) = match state.awaits_agents() {
+    pub fn awaited(&self) -> usize {
+        self.all.saturating_sub(self.gone)
+    }
+
+    /// R3: whether a log may ask the agents of other lineages to follow it. One that has promised
+    /// cannot go back, so after the first promise the others must follow too.
+    #[must_use]
+    pub fn may_ask(&self) -> bool {
+        let has_enough = self.available > self.awaited() / 2 || self.promised > 0;
+        has_enough && self.hearing_other_leader == 0
+    }
+
+    /// R3: whether a restored log has the promises with which it takes over.
+    #[must_use]
+    pub fn may_take_over(&self) -> bool {
+        let has_enough = self.promised > self.awaited() / 2 || self.awaited() == 0;
+        has_enough && self.hearing_other_leader == 0
+    }
+
+    /// R7: why a server must stop, if the agents have chosen another log. One that has taken over
+    /// goes on while any agent follows it, because its cluster may be the one that takes the
+    /// writes.
+    #[must_use]
+    pub fn supersession(&self, stage: RecoveryStage) -> Option<Supersession> {
+        let (agents, why) = match stage {
             // No signature proves that a leader is still alive, so one stolen key could end every
             // restore.
-            true if self.led_elsewhere == 1 => return None,
-            true => (self.led_elsewhere, Supersession::LedElsewhere),
-            false => (self.promised_elsewhere, Supersession::PromisedElsewhere),
+            RecoveryStage::AwaitsAgents if self.led_elsewhere == 1 => return None,
+            RecoveryStage::AwaitsAgents => (self.led_elsewhere, Supersession::LedElsewhere),
+            RecoveryStage::Complete if self.following > 0 => return None,
+            RecoveryStage::Complete if self.led_elsewhere > self.promised_elsewhere => {
+                (self.led_elsewhere, Supersession::LedElsewhere)
+            }
+            RecoveryStage::Complete => (self.promised_elsewhere, Supersession::PromisedElsewhere),
         };
         (self.is_majority(agents) && !self.is_partial).then_some(why)
     }
 
-    /// What a server with this state tells the servers of other logs. None before it has taken
-    /// over.
+    /// Whether clients should learn their primaries from another log. So it is if the only agents
+    /// that are heard have gone to a later restore, or if most agents never left the cluster that
+    /// this log was to replace.
     #[must_use]
-    pub fn as_neighbour(&self, state: &State) -> Option<Neighbour> {
-        (!state.awaits_agents()).then(|| Neighbour {
-            is_followed: self.is_majority(self.following)
-                && (!self.is_partial || self.following > 1),
-            era: state.era(),
-            lineage: state.recovery().lineage,
-        })
-    }
-
-    /// Whether a server with this state must give way to `other`. It never does while most agents
-    /// follow it.
-    ///
-    /// Without agents, nothing tells a restore from a copy. Then only a restored server that is
-    /// still alone gives way.
-    #[must_use]
-    pub fn yields_to(&self, state: &State, other: Neighbour) -> bool {
-        let mut admitted = state
-            .servers()
-            .values()
-            .filter(|server| server.status == crate::ServerStatus::Admitted);
-        let is_restored_and_alone = state.era() > Era(0) && admitted.nth(1).is_none();
-        // This log does not know which keys a later one has revoked, so a minority must not keep it
-        // alive.
-        let is_outvoted =
-            other.is_followed && other.era > state.era() && !self.is_majority(self.following);
-        (self.following == 0 || is_outvoted)
-            && other.lineage != state.recovery().lineage
-            && (other.is_followed || (self.all == 0 && is_restored_and_alone))
-            && self.as_neighbour(state) < Some(other)
+    pub fn is_disowned(&self) -> bool {
+        let with_earlier_log = self
+            .hearing_other_leader
+            .saturating_sub(self.promised_elsewhere);
+        let is_left = self.following == 0 && self.promised_elsewhere > 0;
+        !self.is_partial && (is_left || self.is_majority(with_earlier_log))
     }
 
     /// Whether a server without a quorum may still name primaries. It may while the agents confirm
@@ -293,11 +293,52 @@ impl AgentCounts {
     #[must_use]
     pub fn confirms_stale_state(&self) -> bool {
         let is_leaderless = self.leaderless_here > 0 && !self.is_majority(self.led_here);
-        self.is_partial || (is_leaderless && self.with_later_epoch == 0)
+        self.is_partial
+            || (is_leaderless && self.with_later_epoch == 0 && self.promised_elsewhere == 0)
     }
 }
 
 impl State {
+    /// Whether the servers miss a node's agent while it is silent.
+    #[must_use]
+    pub fn expects_agent(&self, node: NodeId) -> bool {
+        if self.is_ephemeral(node) || self.has_node_left(node) {
+            return false;
+        }
+        let mut instances = self
+            .services_on(node)
+            .filter_map(|service| self.instance(service, node));
+        let is_expected = match self.recovery().stage {
+            // A restore must not wait for the nodes that were already lost at the time of its
+            // backup.
+            RecoveryStage::AwaitsAgents => instances.any(|instance| {
+                instance.report.facts.from_agent && instance.report.health != Health::Unknown
+            }),
+            RecoveryStage::Complete => instances.any(|instance| instance.report.facts.from_agent),
+        };
+        is_expected && self.believes(node)
+    }
+
+    /// The address at which a node's agent takes pledge requests and the calls of servers, by its
+    /// latest report.
+    #[must_use]
+    pub fn agent_address(&self, node: NodeId) -> Option<&crate::Endpoint> {
+        let mut instances = self
+            .services_on(node)
+            .filter_map(|service| self.instance(service, node));
+        let address =
+            instances.find_map(|instance| instance.report.facts.agent.as_ref()?.pledges.as_ref());
+        address.filter(|_| self.believes(node))
+    }
+
+    /// Whether an operator has said in a recovery that a node's machine is off.
+    #[must_use]
+    pub fn is_declared_gone(&self, node: NodeId) -> bool {
+        let gone = &self.recovery().assurances.gone;
+        let node = self.nodes.get(&node);
+        node.is_some_and(|node| gone.contains(&node.name))
+    }
+
     /// Whether a node's word counts. Removing or revoking a node ends the effect of all that it has
     /// said.
     pub(crate) fn believes(&self, node: NodeId) -> bool {

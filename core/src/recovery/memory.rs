@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use super::{Lineage, Signature};
-use crate::era::Era;
-use crate::{DataId, Epoch, Loss, Member, NodeId, Revision, ServiceName};
+use super::{LeaderContact, Lineage, Signature};
+use crate::Era;
+use crate::{DataId, Epoch, Loss, Member, NodeId, NodeName, Revision, ServiceName};
 
 /// How far a leader's log went. Each grant carries it, and an agent reports the furthest one that
 /// it has heard.
@@ -35,12 +35,38 @@ pub struct Ballot {
     lineage: Lineage,
 }
 
-impl Ballot {
-    /// Whether an agent that follows `other` may change to this log. Two logs of one era would give
-    /// out the same epochs, so neither supersedes the other.
+/// Which log an agent follows, and whether it hears that log's leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Allegiance {
+    /// The furthest grant that the agent has received.
+    pub mark: HighWaterMark,
+    /// Whether grants still come.
+    pub contact: LeaderContact,
+}
+
+impl Allegiance {
+    /// Whether the agent has never had a grant, and so has no leader to leave.
     #[must_use]
-    pub fn supersedes(self, other: Self) -> bool {
-        self.era > other.era
+    pub fn is_new(&self) -> bool {
+        self.mark == HighWaterMark::default()
+    }
+
+    /// R2: whether the agent may change to the log of `ballot`. Two logs of one era would give out
+    /// the same epochs, so it follows only one of them. And it leaves no leader that it hears,
+    /// whatever an operator has told the other log.
+    #[must_use]
+    pub fn admits(&self, ballot: Ballot) -> bool {
+        let own = self.mark.ballot();
+        let is_free = self.contact == LeaderContact::Lost || self.is_new();
+        ballot.era > own.era && (ballot.lineage == own.lineage || is_free)
+    }
+
+    /// Whether the agent should connect to a server of this era that calls it. Only a restored
+    /// server can be at an address that the agent has never learnt.
+    #[must_use]
+    pub fn heeds_call(&self, era: Era) -> bool {
+        let is_free = self.contact == LeaderContact::Lost || self.is_new();
+        is_free && era > Era(0) && era >= self.mark.revision.era()
     }
 }
 
@@ -64,7 +90,7 @@ impl HighWaterMark {
 /// The facts of an assignment that a roll call needs. Each directive carries them, and agents keep
 /// them across boots.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
-#[allow(missing_docs, reason = "the fields mean what they mean in `Assignment`")]
+#[allow(missing_docs, reason = "the other fields mean what they mean in `Assignment`")]
 #[rustfmt::skip]
 pub struct MembershipRecord {
     #[n(0)] pub primary: Option<Member>,
@@ -75,6 +101,9 @@ pub struct MembershipRecord {
     #[n(5)] pub acks: u32,
     #[n(7)] pub identities: BTreeMap<NodeId, DataId>,
     #[n(6)] pub modified: Revision,
+    /// The names of the members. A restored log may lack the nodes for which it must wait.
+    #[serde(default)]
+    #[n(8)] pub names: BTreeMap<NodeId, NodeName>,
     /// The leader's signature of the other fields. The log does not store it.
     #[serde(default)]
     #[cbor(skip)] pub signature: Signature,

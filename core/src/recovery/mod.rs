@@ -1,46 +1,50 @@
-//! How a cluster recovers from a lost log, and how one log is chosen among several.
+//! How a cluster recovers from a lost log, and how one log is chosen among several. The rules R1 to
+//! R7 are those of `docs/concepts/protocol.md`.
 //!
 //! A backup can be older than the last failover. Tenure therefore takes the intended configuration
-//! from the backup, but learns the current facts from the nodes. `tenure restore` makes one server
-//! the only voter and begins a new era (`core/src/era.rs`).
+//! from the backup, but learns the current facts from the nodes. `tenure recover` makes one server
+//! the only voter and begins a new era (`core/src/era.rs`). Only an operator ever begins one (R1).
 //!
 //! Each restore draws a random *lineage* for its log, while the old servers or other restores may
 //! still run. No clock orders them. The agents do, as the acceptors in the first phase of Paxos
 //! (Lamport, 1998):
 //!
-//! 1. A restored leader waits until most agents have lost their own leader, so a copy cannot
-//!    displace a living cluster.
-//! 2. It moves to an era above every era that an agent can prove with a [`Signature`]. Leaders sign
-//!    the agent's high-water mark (the furthest grant that it has received) and its membership
-//!    records.
-//! 3. It asks the agents to follow it. An agent follows at most one lineage in each era, and never
-//!    returns to an earlier era. It keeps that promise across reboots, together with the latest
-//!    membership record of each service.
-//! 4. Once most agents follow, the leader takes over, and begins the roll call of each service
-//!    (`core/src/controller/service/roll_call.rs`). Until then it grants no lease.
-//!
-//! Every server counts the agents in a [`Census`], and stops if they have chosen another lineage
-//! (`server/src/api/standing.rs`). Only nodes with an instance count, if there are any, and the
-//! command `ConfirmRecovery` leaves the silent ones out.
-//!
-//! The agents also act as witnesses when nobody has announced a restore. If two agents without a
-//! leader prove that the log once went further, the leader begins a new era by itself
-//! (`core/src/controller/cluster/witnesses.rs`), and the health warns until an admin confirms it.
+//! - An agent changes to another lineage only in a later era, and only while it hears no leader
+//!   (R2, [`Allegiance::admits`]). It keeps that promise across reboots, together with the latest
+//!   membership record of each service. Leaders sign both with a [`Signature`].
+//! - A restored leader asks for these promises, and takes over once it has most of them, unless an
+//!   agent still hears another leader (R3, [`AgentCounts::may_ask`]). The roll call of each service
+//!   follows (R4, `core/src/controller/service/roll_call.rs`).
+//! - An operator's [`Assurances`] let a recovery go on without the nodes that are gone. If such a
+//!   node turns up all the same, the log leaves it alone until an operator decides (R5).
+//! - An agent that knows more than a log stops that log's promotions (R6,
+//!   `core/src/controller/cluster/witnesses.rs`).
+//! - Every server counts the agents in a [`Census`], and stops only if it is no part of a living
+//!   cluster (R7, [`AgentCounts::supersession`]).
 
 mod census;
 pub(crate) mod memory;
+mod needs;
 mod signature;
 
-pub use census::{AgentCounts, Census, LeaderKey, Neighbour, Supersession};
+pub(crate) use census::LED_FOR;
+pub use census::STALL_MAX;
+pub use census::{AgentCounts, Census, LeaderKey, Supersession};
+pub use memory::Allegiance;
+pub use needs::RecoveryNeeds;
 pub use signature::Signature;
 
-use crate::Era;
+use crate::NodeName;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
-/// How many eras a cluster may advance for one decision of an admin. Without this limit, a thief of
-/// the CA's key could use up all eras, and no restore would be possible afterwards.
+/// How many eras a cluster may advance at once. Without this limit, one false claim could use up
+/// all eras, and no restore would be possible afterwards.
 pub const ERAS_AHEAD_MAX: u64 = 500;
+
+/// How many nodes each set of the [`Assurances`] may have, so that the settings fit into one row.
+pub const ASSURED_MAX: usize = 256;
 
 /// The random number that tells one restore's log from another's. It is 0 for a cluster that was
 /// never restored.
@@ -51,18 +55,26 @@ pub const ERAS_AHEAD_MAX: u64 = 500;
 pub struct Lineage(#[n(0)] pub u64);
 
 /// What the state records about the latest recovery.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Recovery {
     /// The lineage of this log.
     #[n(0)] pub lineage: Lineage,
     /// What the recovery is waiting for.
     #[n(1)] pub stage: RecoveryStage,
-    /// The latest era that an admin has begun or confirmed.
-    #[n(2)] pub confirmed: Era,
-    /// Whether an operator has said that the old servers and the silent agents are gone, so that
-    /// this log is no copy.
-    #[n(3)] pub others_are_gone: bool,
+    /// What an operator has said, and Tenure cannot check.
+    #[n(2)] pub assurances: Assurances,
+}
+
+/// An operator's word, where a recovery has no proof. It goes by names, because the log may have
+/// lost the nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
+#[rustfmt::skip]
+pub struct Assurances {
+    /// The nodes whose machines are off. Neither the takeover nor a roll call waits for them.
+    #[n(0)] pub gone: BTreeSet<NodeName>,
+    /// The nodes whose membership records count without a signature, as after the loss of the CA.
+    #[n(1)] pub trusted: BTreeSet<NodeName>,
 }
 
 /// What a recovery is waiting for.
@@ -75,9 +87,17 @@ pub enum RecoveryStage {
     #[n(0)] Complete,
     /// The log was restored, and needs a majority of the agents before it takes over.
     #[n(1)] AwaitsAgents,
-    /// The leader has begun an era by itself. The cluster works, but an admin must learn that
-    /// changes may be lost.
-    #[n(2)] Unconfirmed,
+}
+
+/// Who knows the primaries at the beginning of an era.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+#[rustfmt::skip]
+pub enum PrimariesKnownTo {
+    /// The log has lost decisions, so each service needs a roll call.
+    #[n(0)] Agents,
+    /// The log has run all along, and only moves past the era of a restore that is given up.
+    #[n(1)] Log,
 }
 
 /// Whether an agent gets grants from any leader.

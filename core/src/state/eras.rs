@@ -1,10 +1,20 @@
 //! What the state says about its era, and about the recovery that began it.
 
-use crate::era::Era;
-use crate::recovery::{Recovery, RecoveryStage};
+use crate::Era;
+use crate::recovery::{Assurances, Lineage, Recovery, RecoveryStage};
 use crate::{Assignment, Epoch, Scope, ServiceName, State};
+use std::collections::BTreeSet;
 
 impl State {
+    /// What agents remember of an assignment, before it is signed.
+    pub(crate) fn membership_record(
+        &self,
+        assignment: &crate::Assignment,
+    ) -> crate::MembershipRecord {
+        let name_of = |node| Some(self.nodes().get(&node)?.name.clone());
+        crate::MembershipRecord::of(assignment, name_of)
+    }
+
     /// The epoch of a service's next primary. The nodes of a stateless service may keep no file. So
     /// after a restore none may be left to tell of the epochs that a resource has seen, and even a
     /// first primary begins above the earlier eras.
@@ -13,7 +23,7 @@ impl State {
         let next = era.epoch_after(now.epoch);
         match service.map(|service| service.policy) {
             Some(crate::Policy::Primary(primary)) if primary.stateless => {
-                next.max(Epoch(era.floor()))
+                next.max(era.first_epoch())
             }
             _ => next,
         }
@@ -35,8 +45,16 @@ impl State {
 
     /// The latest recovery. A cluster that never needed one has the default.
     #[must_use]
-    pub fn recovery(&self) -> Recovery {
-        self.settings.recovery.unwrap_or_default()
+    pub fn recovery(&self) -> &Recovery {
+        static NONE: Recovery = Recovery {
+            lineage: Lineage(0),
+            stage: RecoveryStage::Complete,
+            assurances: Assurances {
+                gone: BTreeSet::new(),
+                trusted: BTreeSet::new(),
+            },
+        };
+        self.settings.recovery.as_ref().unwrap_or(&NONE)
     }
 
     /// Whether this log was restored, and the agents have not accepted it yet. Until then it may be

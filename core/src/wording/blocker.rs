@@ -119,18 +119,22 @@ impl Blocker {
                  {primary}, so it depends on the support of all its replicas."
             ),
             Self::LaterEpoch { node, heard, own } => format!(
-                "Tenure's servers have lost part of their state: {node} has seen epoch {heard} of this service, but \
-                 the servers know only epoch {own}. A promotion could overwrite newer data."
+                "Tenure's servers have lost part of their state: {node} has seen epoch {heard:#} of this service, but \
+                 the servers know only epoch {own:#}. A promotion could overwrite newer data."
             ),
             Self::SetBack { node } => format!(
                 "Tenure's servers seem to have gone back in time, because the agent of {node} remembers decisions \
                  that they do not have."
             ),
             Self::Superseded { node } => format!(
-                "The cluster was restored on other servers, and the agent of {node} follows those."
+                "The agent of {node} follows other servers, because the cluster was restored."
             ),
             Self::ClaimUnproven { node } => format!(
                 "The agent of {node} claims to remember decisions that Tenure's servers do not have, but cannot prove them."
+            ),
+            Self::RecordUnproven { node, primary } => format!(
+                "The agent of {node} says that {} is the primary, but cannot prove that to servers with a new CA.",
+                primary.as_ref().map_or("no node", NodeName::as_str)
             ),
             Self::RollCall { missing, .. } => roll_call(missing),
             Self::NotThatKind { service } => {
@@ -256,7 +260,7 @@ impl Blocker {
                 "{node} is empty, but {other} has data. As a replica of {node}, {other} would lose that data."
             ),
             Self::FirstHasEpochs { node, epoch } => format!(
-                "The data of {node} record epoch {epoch} of an earlier cluster or service, which Tenure would confuse with its own."
+                "The data of {node} record epoch {epoch:#} of an earlier cluster or service, which Tenure would confuse with its own."
             ),
             Self::FirstFollows { node } => format!(
                 "{node} is still a replica of another instance, whose latest writes it may not have."
@@ -338,19 +342,16 @@ fn advice(blocker: &Blocker) -> Option<String> {
         Blocker::TooFewLeft { .. } => "Bring a replica back, or add one.".to_owned(),
         Blocker::PledgeNeeded { primary, .. } => format!("Run `tenure check` on {primary}."),
         Blocker::LaterEpoch { .. } | Blocker::SetBack { .. } => {
-            "This usually ends by itself within seconds. Only if it lasts for a minute, \
-             stop all of Tenure's servers, and run `tenure restore` on the one with the latest state."
-                .to_owned()
+            "Run `tenure recover`, which asks the agents for the latest primary.".to_owned()
         }
         Blocker::Superseded { .. } => "Decide which servers should stay. `tenure status` shows how.".to_owned(),
         Blocker::ClaimUnproven { .. } => "Unless the cluster has got a new CA, treat that node's key as stolen.".to_owned(),
-        Blocker::RollCall { service, missing } if missing.is_empty() => format!(
-            "Start the last primary's agent. Only if that machine is off for good, run `tenure failover {service} \
-             --fenced`."
-        ),
-        Blocker::RollCall { service, missing } => format!(
-            "Start the agent on {0}. Only if you are sure that nothing runs there, run `tenure failover \
-             {service} --fenced`.",
+        Blocker::RecordUnproven { .. } => "If that is true, run `tenure recover`.".to_owned(),
+        Blocker::RollCall { missing, .. } if missing.is_empty() => {
+            "Start the agents of its instances, or remove it if it has none.".to_owned()
+        }
+        Blocker::RollCall { missing, .. } => format!(
+            "Start the agent on {}. If nothing runs there any more, run `tenure recover`.",
             listed(missing)
         ),
         Blocker::NotThatKind { .. } => "`tenure service list` shows all services.".to_owned(),

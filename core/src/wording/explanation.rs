@@ -95,7 +95,7 @@ impl Display for Fact {
                 counted(acks, "replica")
             ),
             Self::Primary { node, epoch } => {
-                write!(f, "{node} is recorded as the primary in epoch {epoch}")
+                write!(f, "{node} is recorded as the primary in epoch {epoch:#}")
             }
             Self::InSync { nodes } => write!(
                 f,
@@ -234,8 +234,8 @@ fn process(presence: Presence, health: Health) -> String {
 
 fn role(primary_state: PrimaryState, linked: bool) -> String {
     match primary_state {
-        PrimaryState::Primary(epoch) => format!("primary in epoch {epoch}"),
-        PrimaryState::Quiesced(epoch) => format!("primary in epoch {epoch}, writes paused"),
+        PrimaryState::Primary(epoch) => format!("primary in epoch {epoch:#}"),
+        PrimaryState::Quiesced(epoch) => format!("primary in epoch {epoch:#}, writes paused"),
         PrimaryState::Idle(_) if linked => "replicating".to_owned(),
         PrimaryState::Idle(_) => "neither primary nor replicating".to_owned(),
     }

@@ -175,6 +175,11 @@ impl Display for Finding {
                  to the instance.",
                 quoted(why)
             ),
+            Problem::ProxyCutOff { node, listen } => write!(
+                f,
+                "The proxy for {name} at {listen} on {node} reaches none of Tenure's servers, so it would miss a \
+                 failover. Read the log of tenure-proxy on {node}."
+            ),
             Problem::ProxyMissesReplica {
                 node,
                 replica,
@@ -246,7 +251,8 @@ impl Display for Finding {
                 match program_failure {
                     Some(why) => format!("its primary reported a failure ({why})"),
                     None => cause.clause().to_owned(),
-                }
+                },
+                epoch = epoch.as_argument()
             ),
             Problem::WritesLost {
                 service,
@@ -258,7 +264,8 @@ impl Display for Finding {
                 "{service} lost writes in a failover. The old primary {node} came back with writes that the new \
                  primary does not have.{} Decide whether to replay them (`tenure receipts {service} --epoch {epoch}`), \
                  then run `tenure service review {service}`.",
-                quoted(tail)
+                quoted(tail),
+                epoch = epoch.as_argument()
             ),
             Problem::DataReplaced { node, tail } => write!(
                 f,
@@ -344,8 +351,8 @@ impl Display for Finding {
             Problem::NoQuorum => write!(
                 f,
                 "Tenure's servers have no quorum, so nothing can fail over, and this output may be out of date. \
-                 Healthy primaries keep running by default. Start a majority of the servers. Only if they are gone \
-                 for good, stop a surviving server and run `tenure restore` there."
+                 Healthy primaries keep running by default. Start a majority of the servers. If they are gone \
+                 for good, run `tenure recover` on a server that is left."
             ),
             Problem::Incomplete => write!(
                 f,
@@ -450,28 +457,48 @@ impl Display for Finding {
                 "The latest backup of Tenure's own state is older than the rotation of the CA, so all nodes would have \
                  to join again after a restore. Run `tenure backup` now."
             ),
-            Problem::AwaitsAgents { available, all } => write!(
+            Problem::AwaitsAgents { silent } if silent.is_empty() => write!(
                 f,
-                "The restored server has not taken over yet. It needs more than half of the agents, and has {available} \
-                 of {all}. Start the others. Only if they and the old servers are gone for good, run `tenure cluster \
-                 confirm-recovery`."
+                "The restored server has not taken over yet, because the agents have not all accepted it. If this \
+                 lasts, run `tenure recover`."
+            ),
+            Problem::AwaitsAgents { silent } => write!(
+                f,
+                "The restored server has not taken over yet, because it has not heard from {}. Start the agents \
+                 there. If those machines are gone, run `tenure recover`.",
+                super::listed(silent)
             ),
             Problem::EraUnproven(crate::Era(era)) => write!(
                 f,
                 "The leader ignores {name}, whose agent claims to know of later decisions but cannot prove them. Revoke \
                  the node if its key may be stolen. Only if you have restored the cluster with a new CA, run `tenure \
-                 cluster confirm-recovery --after-era {era}`."
+                 recover --after-era {era}`."
             ),
-            Problem::FollowsOtherRestore(crate::Era(era)) => write!(
+            Problem::FollowsOtherRestore(_) => write!(
                 f,
-                "The agent of {name} follows servers from another restore, and ignores these. To keep these servers, \
-                 stop the others, and run `tenure cluster confirm-recovery --after-era {era}`."
+                "The agent of {name} follows other servers, which it no longer hears. If those stay off, run \
+                 `tenure recover` to take the node back."
             ),
-            Problem::RecoveredByItself(crate::Era(era)) => write!(
+            Problem::LedByOtherServers => write!(
                 f,
-                "Tenure's servers lacked decisions that agents remembered, and have recovered by themselves in era \
-                 {era}. Changes to services, policies and revocations may be lost. Repeat those that `tenure history` \
-                 lacks, then run `tenure cluster confirm-recovery`."
+                "Two clusters are running: the agent of {name} has another leader, so a service may have two \
+                 primaries. Stop the servers of the cluster that you give up, and run `tenure recover` on a server of \
+                 the other."
+            ),
+            Problem::RemembersMore(_) => write!(
+                f,
+                "Tenure's servers seem to have gone back in time, because the agent of {name} remembers decisions that \
+                 they do not have. Run `tenure recover`."
+            ),
+            Problem::DeclaredGone => write!(
+                f,
+                "{name} was declared gone in a recovery. `tenure recover` prints the command for a machine that \
+                 replaces it. If none will, run `tenure node remove {name}`."
+            ),
+            Problem::GoneButRunning => write!(
+                f,
+                "{name} was declared gone in a recovery, but its agent is running, so Tenure leaves it alone. Make sure \
+                 that its former servers stay off, and run `tenure recover` to take it back."
             ),
             Problem::SettingOff { table, why } => write!(
                 f,

@@ -50,7 +50,7 @@ impl fmt::Display for HistoryEvent {
             } => {
                 write!(f, "{to} became primary of {service}")?;
                 if *succeeds > Epoch(0) {
-                    write!(f, " and ended epoch {succeeds}")?;
+                    write!(f, " and ended epoch {succeeds:#}")?;
                 }
                 cause.map_or(Ok(()), |cause| write!(f, ", because {}", cause.clause()))
             }
@@ -77,13 +77,13 @@ impl fmt::Display for HistoryEvent {
             }
             Self::KeyRenewed(subject) => write!(f, "{subject} renewed its key"),
             Self::Reviewed { service, epoch } => {
-                write!(f, "the failover of {service} to epoch {epoch} was reviewed")
+                write!(
+                    f,
+                    "the failover of {service} to epoch {epoch:#} was reviewed"
+                )
             }
             Self::Destroyed { instance, what } => write!(f, "the agent of {instance} began {what}"),
-            Self::EraBegun(era) => write!(
-                f,
-                "era {era} began, because the servers were restored or went back in time"
-            ),
+            Self::EraBegun(era) => write!(f, "era {era} began with a recovery"),
             Self::Recovered {
                 service,
                 primary,
@@ -91,14 +91,18 @@ impl fmt::Display for HistoryEvent {
             } => match primary {
                 Some(node) => write!(
                     f,
-                    "after the restore, the agents of {service} named {node} as primary in epoch {epoch}"
+                    "after the restore, the agents of {service} named {node} as primary in epoch {epoch:#}"
                 ),
                 None => write!(
                     f,
                     "after the restore, the agents of {service} knew of no primary"
                 ),
             },
-            Self::RecoveryConfirmed(era) => write!(f, "the recovery in era {era} was confirmed"),
+            Self::RecoveryConfirmed {
+                gone,
+                trusted,
+                back,
+            } => f.write_str(&assured(gone, trusted, back)),
             Self::Readmitted(subject) => write!(
                 f,
                 "{subject} came with a key that is newer than the restored log"
@@ -127,4 +131,19 @@ impl fmt::Display for HistoryEvent {
             }
         }
     }
+}
+
+fn assured(
+    gone: &[crate::NodeName],
+    trusted: &[crate::NodeName],
+    back: &[crate::NodeName],
+) -> String {
+    let parts = [
+        ("goes on without", gone),
+        ("takes the word of", trusted),
+        ("takes back", back),
+    ];
+    let said = parts.iter().filter(|(_, nodes)| !nodes.is_empty());
+    let said = Vec::from_iter(said.map(|(verb, nodes)| format!("{verb} {}", super::listed(nodes))));
+    format!("the recovery {}", said.join(", and "))
 }

@@ -32,7 +32,7 @@ impl Display for Evidence {
                 primary_in,
             } => write!(
                 f,
-                "{node} has rebooted or joined again since it became primary (incarnation {incarnation}, was {primary_in})"
+                "{node} has rebooted or joined again since it became primary (incarnation {incarnation:#}, was {primary_in:#})"
             ),
             Self::Exited { service, node } => {
                 write!(f, "the agent of {node} saw {service} exit")

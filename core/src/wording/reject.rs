@@ -181,10 +181,10 @@ impl fmt::Display for Detail {
                 write!(f, "{node} is being patched, and only one node may be")
             }
             Self::NameOf(node) => write!(f, "its id is {node}"),
-            Self::Pinned { kind, since } => write!(f, "it was pinned {kind} at revision {since}"),
+            Self::Pinned { kind, since } => write!(f, "it was pinned {kind} at revision {since:#}"),
             Self::PinReason(reason) => reason.fmt(f),
             Self::Paused { since, reason } => {
-                write!(f, "it was paused at revision {since} (\"{reason}\")")
+                write!(f, "it was paused at revision {since:#} (\"{reason}\")")
             }
             Self::Kind(kind) => write!(f, "it is of kind {kind}"),
             Self::MayRun => write!(
@@ -235,7 +235,7 @@ impl fmt::Display for Detail {
             ),
             Self::EraFull => write!(
                 f,
-                "its counters have reached their limit. Take a backup, and run `tenure restore` to begin a new era"
+                "its counters have reached their limit. Take a backup, and run `tenure recover` to begin a new era"
             ),
             Self::Surveyed(count) => write!(f, "too few instances have answered ({count})"),
             Self::Mode(mode) => write!(

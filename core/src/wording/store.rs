@@ -57,7 +57,7 @@ impl std::error::Error for Halt {}
 impl fmt::Display for Goal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Primary(goal) => write!(f, "setting up the primary of epoch {}", goal.epoch),
+            Self::Primary(goal) => write!(f, "setting up the primary of epoch {:#}", goal.epoch),
             Self::Replica { primary, .. } => write!(f, "setting up replication from {primary}"),
             Self::Idle => f.write_str("stopping replication"),
         }

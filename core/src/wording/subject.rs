@@ -27,7 +27,7 @@ impl fmt::Display for Subject {
             Self::StorageNodes(name) => write!(f, "the list of storage nodes of {name}"),
             Self::Rebalance(name) => write!(f, "a rebalance of {name}"),
             Self::Receipt { service, epoch } => {
-                write!(f, "the receipt of {service} at epoch {epoch}")
+                write!(f, "the receipt of {service} at epoch {epoch:#}")
             }
             Self::Instances => write!(f, "instances"),
             Self::Instance { service, node } => match node {

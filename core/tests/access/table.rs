@@ -66,11 +66,11 @@ fn commands() -> Vec<Command> {
         Command::NoteDelivered { hook: "chat".parse().expect("a name"), upto: expected },
         Command::Review { service: git(), epoch },
         Command::TakeOver { era: none() },
-        Command::ConfirmRecovery { era: none(), after: None },
+        Command::ConfirmRecovery { era: none(), assurances: none(), back: none() },
         Command::ShareTables { expected, tables: none() },
         Command::DismissNode { member: to },
         Command::NoteBackup { at: none() },
-        Command::BeginEra { succeeds: none(), above: none() },
+        Command::BeginEra { succeeds: none(), above: none(), primaries: tenure_core::recovery::PrimariesKnownTo::Log },
         Command::Adopt { service: git(), expected, membership_record: none() },
         Command::ReturnNode { member: to, name: "a".parse().expect("a name") },
         Command::Batch(Vec::new()),
@@ -97,6 +97,7 @@ fn all() -> Vec<(String, Command)> {
         Access::Sponsor { by: of(), name: "a".parse().expect("a name"), services: invite.rights.services.clone(), key: key(9) },
         Access::Expire { of: of(), until: none() },
         Access::SetRights { of: of(), expected, rights: invite.rights },
+        Access::KeyProxy { of: NodeId(1), key: key(9) },
     ];
     let name = |text: String| text.split([' ', '(']).next().unwrap_or_default().to_owned();
     let copies = copies.map(|what| (name(format!("Copies.{what:?}")), Command::Copies { service: service("git"), what }));

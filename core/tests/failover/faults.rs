@@ -8,13 +8,13 @@ use tenure_world::{
 
 /// The recorded share of excused outages in the seeds of `cargo test`.
 const EXCUSED_IN_FIRST_SEEDS: Share = Share {
-    excused: 9,
-    outages: 34,
+    excused: 11,
+    outages: 35,
 };
 /// The same in the further seeds of the full tier.
 const EXCUSED_IN_FURTHER_SEEDS: Share = Share {
-    excused: 131,
-    outages: 334,
+    excused: 123,
+    outages: 329,
 };
 
 /// A new excuse can make any failure of the availability oracle go away, but it raises this share.

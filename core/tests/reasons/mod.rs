@@ -44,8 +44,9 @@ fn finding(problem: &Problem) -> String {
         "duplicate-agent",
         "unknown-service",
         "claim-",
-        "servers-superseded",
-    ]) {
+        "two-clusters",
+    ]) || matches!(problem, Problem::RemembersMore(_))
+    {
         Subject::from(&NodeName::new("db-1").expect("a name"))
     } else if is_about(&[
         "server-", "disk-", "data-dir", "backup-", "calls-", "clock-", "cluster-",

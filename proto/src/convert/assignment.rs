@@ -75,6 +75,14 @@ impl TryFrom<v1::Assignment> for Assignment {
     }
 }
 
+fn names(
+    wire: BTreeMap<u64, String>,
+) -> Result<BTreeMap<NodeId, tenure_core::NodeName>, ParseError> {
+    field::bounded("names", wire.len(), tenure_core::limits::NODES_MAX)?;
+    let parse = |(node, name): (u64, String)| Ok((NodeId(node), field::node_name("names", &name)?));
+    wire.into_iter().map(parse).collect()
+}
+
 impl TryFrom<v1::MembershipRecord> for MembershipRecord {
     type Error = ParseError;
 
@@ -87,6 +95,7 @@ impl TryFrom<v1::MembershipRecord> for MembershipRecord {
             syncing: nodes("syncing", wire.syncing)?,
             acks: wire.acks,
             identities: identities(wire.identities, |data| Ok(DataId(data)))?,
+            names: names(wire.names)?,
             signature: field::signature(&wire.signature),
             modified: Revision(wire.modified),
         })
@@ -96,6 +105,7 @@ impl TryFrom<v1::MembershipRecord> for MembershipRecord {
 impl From<&MembershipRecord> for v1::MembershipRecord {
     fn from(membership_record: &MembershipRecord) -> Self {
         let identities = membership_record.identities.iter();
+        let names = membership_record.names.iter();
         Self {
             primary: membership_record.primary.map(Into::into),
             epoch: membership_record.epoch.0,
@@ -104,6 +114,9 @@ impl From<&MembershipRecord> for v1::MembershipRecord {
             syncing: nodes_to_wire(&membership_record.syncing),
             acks: membership_record.acks,
             identities: identities.map(|(node, data)| (node.0, data.0)).collect(),
+            names: names
+                .map(|(node, name)| (node.0, name.to_string()))
+                .collect(),
             modified: membership_record.modified.0,
             signature: field::signature_to_wire(membership_record.signature),
         }

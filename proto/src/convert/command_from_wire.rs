@@ -8,6 +8,7 @@ use super::{
     service::wanted_policy,
 };
 use crate::{ParseError, v1, v1::command::Kind};
+use tenure_core::recovery::{ASSURED_MAX, Assurances, PrimariesKnownTo};
 use tenure_core::{
     ClientId, Command, Epoch, Era, Incarnation, Revision,
     limits::{BATCH_COMMANDS_MAX, WEIGHT_MAX},
@@ -42,7 +43,8 @@ fn single(kind: Option<Kind>) -> Parsed {
         Kind::AddNode(wire) => ("add_node", add_node(wire)),
         Kind::UpdateNode(wire) => ("update_node", update_node(wire)),
         Kind::JoinNode(wire) => ("join_node", join_node(wire)),
-        Kind::ConfirmRecovery(wire) => ("confirm_recovery", Ok(confirm_recovery(wire))),
+        Kind::ConfirmRecovery(wire) => ("confirm_recovery", confirm_recovery(wire)),
+        Kind::BeginEra(wire) => ("begin_era", Ok(begin_era(wire))),
         Kind::ReturnNode(wire) => ("return_node", return_node(wire)),
         Kind::SetLifecycle(wire) => ("set_lifecycle", set_lifecycle(wire)),
         Kind::RemoveNode(wire) => ("remove_node", remove_node(wire)),
@@ -135,11 +137,31 @@ fn join_node(wire: v1::JoinNode) -> Parsed {
     })
 }
 
-fn confirm_recovery(wire: v1::ConfirmRecovery) -> Command {
-    Command::ConfirmRecovery {
-        era: Era(wire.era),
-        after: wire.after.map(Era),
+fn begin_era(wire: v1::BeginEra) -> Command {
+    Command::BeginEra {
+        succeeds: Era(wire.succeeds),
+        above: Era(wire.above),
+        primaries: match wire.keeps_primaries {
+            true => PrimariesKnownTo::Log,
+            false => PrimariesKnownTo::Agents,
+        },
     }
+}
+
+fn confirm_recovery(wire: v1::ConfirmRecovery) -> Parsed {
+    let names = |field: &str, wire: Vec<String>| {
+        field::bounded(field, wire.len(), ASSURED_MAX)?;
+        let names = wire.iter().map(|name| field::node_name(field, name));
+        names.collect::<Result<_, _>>()
+    };
+    Ok(Command::ConfirmRecovery {
+        era: Era(wire.era),
+        assurances: Assurances {
+            gone: names("gone", wire.gone)?,
+            trusted: names("trusted", wire.trusted)?,
+        },
+        back: names("back", wire.back)?,
+    })
 }
 
 fn return_node(wire: v1::ReturnNode) -> Parsed {

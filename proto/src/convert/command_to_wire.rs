@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{NotOnWire, v1, v1::command::Kind};
 use std::collections::{BTreeMap, BTreeSet};
+use tenure_core::recovery::{Assurances, PrimariesKnownTo};
 use tenure_core::{
     Attributes, Automation, ClientId, Command, Endpoint, Epoch, Era, Incarnation, Lifecycle,
     Member, NodeId, NodeName, NodeRef, Note, PinKind, Policy, Report, Revision, Scope, ServiceName,
@@ -59,7 +60,6 @@ fn kind(asked: &Command) -> Result<Kind, NotOnWire> {
             UpdateNode { node, expected, zone, labels, weight }
             JoinNode { node, last }
             ReturnNode { member, name }
-            ConfirmRecovery { era, after }
             SetLifecycle { node, expected, to, reason, accept_loss }
             RemoveNode { node, expected, reason }
             AddService { name, policy }
@@ -97,7 +97,9 @@ fn kind(asked: &Command) -> Result<Kind, NotOnWire> {
         Command::CompleteReceipt { .. } => Err(NotOnWire("the command that completes a receipt")),
         Command::NoteDelivered { .. } => Err(NotOnWire("the command that notes a delivery")),
         Command::NoteReturn { .. } => Err(NotOnWire("the command that notes a return")),
-        Command::BeginEra { .. } | Command::Adopt { .. } | Command::TakeOver { .. } =>
+        Command::BeginEra { succeeds, above, primaries } => Ok(begin_era(*succeeds, *above, *primaries)),
+        Command::ConfirmRecovery { era, assurances, back } => Ok(confirm_recovery(*era, assurances, back)),
+        Command::Adopt { .. } | Command::TakeOver { .. } =>
             Err(NotOnWire("a command that recovers from a lost log")),
         Command::ShareTables { .. } => Err(NotOnWire("the command that shares settings")),
         Command::DismissNode { .. } => Err(NotOnWire("the command that removes an ephemeral node")),
@@ -156,4 +158,22 @@ to_wire! {
     Report => Option<v1::Report>: |report| Some(report.into());
     Lifecycle => i32: |lifecycle| v1::Lifecycle::from(*lifecycle).into();
     PinKind => i32: |kind| v1::PinKind::from(*kind).into();
+}
+
+fn begin_era(succeeds: Era, above: Era, primaries: PrimariesKnownTo) -> Kind {
+    Kind::BeginEra(v1::BeginEra {
+        succeeds: succeeds.0,
+        above: above.0,
+        keeps_primaries: primaries == PrimariesKnownTo::Log,
+    })
+}
+
+fn confirm_recovery(era: Era, assurances: &Assurances, back: &BTreeSet<NodeName>) -> Kind {
+    let names = |nodes: &BTreeSet<NodeName>| nodes.iter().map(ToString::to_string).collect();
+    Kind::ConfirmRecovery(v1::ConfirmRecovery {
+        era: era.0,
+        gone: names(&assurances.gone),
+        trusted: names(&assurances.trusted),
+        back: names(back),
+    })
 }

@@ -7,7 +7,7 @@ use tenure_core::{
     DataId, Epoch, Heartbeat, HighWaterMark, InstanceStatus, Millis, Presence, PrimaryState,
     RebuildAnswer, Rejoin, Returned, Revision, SelfTests, Surveyed, Writes,
     limits::{IN_SYNC_MAX, SERVICES_MAX},
-    recovery::{LeaderContact, Lineage},
+    recovery::{Allegiance, LeaderContact, Lineage},
 };
 
 impl TryFrom<v1::Heartbeat> for Heartbeat {
@@ -28,11 +28,7 @@ impl TryFrom<v1::Heartbeat> for Heartbeat {
                 grant: wire.furthest_number,
                 signature: field::signature(&wire.furthest_signature),
             },
-            contact: match wire.has_leader {
-                None => LeaderContact::Unknown,
-                Some(true) => LeaderContact::Present,
-                Some(false) => LeaderContact::Lost,
-            },
+            contact: contact(wire.has_leader),
             agent: field::optional_endpoint("agent", &wire.agent)?,
             leaving: wire.leaving,
             statuses,
@@ -41,6 +37,51 @@ impl TryFrom<v1::Heartbeat> for Heartbeat {
                 proxies: field::messages("proxies", wire.proxies, SelfTests::LISTED_MAX)?,
             },
         })
+    }
+}
+
+fn contact(has_leader: Option<bool>) -> LeaderContact {
+    match has_leader {
+        None => LeaderContact::Unknown,
+        Some(true) => LeaderContact::Present,
+        Some(false) => LeaderContact::Lost,
+    }
+}
+
+fn has_leader(contact: LeaderContact) -> Option<bool> {
+    match contact {
+        LeaderContact::Unknown => None,
+        LeaderContact::Present => Some(true),
+        LeaderContact::Lost => Some(false),
+    }
+}
+
+impl From<v1::CallResponse> for Allegiance {
+    fn from(wire: v1::CallResponse) -> Self {
+        Self {
+            mark: HighWaterMark {
+                lineage: Lineage(wire.furthest_lineage),
+                term: wire.furthest_term,
+                revision: Revision(wire.furthest_revision),
+                grant: wire.furthest_number,
+                signature: field::signature(&wire.furthest_signature),
+            },
+            contact: contact(wire.has_leader),
+        }
+    }
+}
+
+impl From<(tenure_core::NodeId, Allegiance)> for v1::CallResponse {
+    fn from((node, Allegiance { mark, contact }): (tenure_core::NodeId, Allegiance)) -> Self {
+        Self {
+            node: node.0,
+            has_leader: has_leader(contact),
+            furthest_lineage: mark.lineage.0,
+            furthest_term: mark.term,
+            furthest_revision: mark.revision.0,
+            furthest_number: mark.grant,
+            furthest_signature: field::signature_to_wire(mark.signature),
+        }
     }
 }
 
@@ -54,11 +95,7 @@ impl From<&Heartbeat> for v1::Heartbeat {
             heard_term,
             heard_number,
             agent: field::optional_endpoint_to_wire(beat.agent.as_ref()),
-            has_leader: match beat.contact {
-                LeaderContact::Unknown => None,
-                LeaderContact::Present => Some(true),
-                LeaderContact::Lost => Some(false),
-            },
+            has_leader: has_leader(beat.contact),
             furthest_lineage: beat.high_water_mark.lineage.0,
             furthest_number: beat.high_water_mark.grant,
             furthest_signature: field::signature_to_wire(beat.high_water_mark.signature),

@@ -71,6 +71,7 @@ impl TryFrom<v1::ProxyStatus> for ProxyStatus {
                 .error
                 .map(|error| field::note("error", &error))
                 .transpose()?,
+            is_cut_off: wire.is_cut_off,
             unreachable: field::list(
                 "unreachable",
                 wire.unreachable,
@@ -89,6 +90,7 @@ impl From<&ProxyStatus> for v1::ProxyStatus {
             listen: proxy.listen.to_string(),
             confirmed_ms: proxy.confirmed.map(|confirmed| confirmed.0),
             error: proxy.error.clone().map(String::from),
+            is_cut_off: proxy.is_cut_off,
             unreachable: proxy.unreachable.iter().map(ToString::to_string).collect(),
         }
     }

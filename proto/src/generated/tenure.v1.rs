@@ -574,6 +574,12 @@ pub struct MembershipRecord {
     pub signature: ::prost::bytes::Bytes,
     #[prost(btree_map = "uint64, uint64", tag = "9")]
     pub identities: ::prost::alloc::collections::BTreeMap<u64, u64>,
+    /// The names of the members, by their ids.
+    #[prost(btree_map = "uint64, string", tag = "10")]
+    pub names: ::prost::alloc::collections::BTreeMap<
+        u64,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Pin {
@@ -2661,7 +2667,7 @@ pub mod execute_response {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -2727,19 +2733,40 @@ pub mod command {
         OrderToLeave(super::OrderToLeave),
         #[prost(message, tag = "29")]
         ReleaseInstance(super::ReleaseInstance),
+        #[prost(message, tag = "30")]
+        BeginEra(super::BeginEra),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpenClient {}
-/// Gives an admin's word where a recovery has no proof: see `tenure cluster confirm-recovery`.
+/// Begins a new era, because agents know of decisions that the log lacks: see `tenure recover`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ConfirmRecovery {
+pub struct BeginEra {
     /// The present era, which is the revision divided by 10^12.
     #[prost(uint64, tag = "1")]
+    pub succeeds: u64,
+    /// The new era lies above this one too.
+    #[prost(uint64, tag = "2")]
+    pub above: u64,
+    /// Keeps the primaries that the log names. Otherwise each service gets a roll call.
+    #[prost(bool, tag = "3")]
+    pub keeps_primaries: bool,
+}
+/// Gives an admin's word where a recovery has no proof: see `tenure recover`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmRecovery {
+    /// The present era.
+    #[prost(uint64, tag = "1")]
     pub era: u64,
-    /// Also begins a new era above this one.
-    #[prost(uint64, optional, tag = "2")]
-    pub after: ::core::option::Option<u64>,
+    /// The names of nodes whose machines are off.
+    #[prost(string, repeated, tag = "2")]
+    pub gone: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The names of nodes whose membership records count without a signature.
+    #[prost(string, repeated, tag = "3")]
+    pub trusted: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The names of nodes that no longer count as gone.
+    #[prost(string, repeated, tag = "4")]
+    pub back: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CloseClient {
@@ -5169,6 +5196,37 @@ pub mod admin_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CallRequest {
+    /// The id of the cluster.
+    #[prost(string, tag = "1")]
+    pub cluster: ::prost::alloc::string::String,
+    /// The API address of the calling server, to which an agent without a leader may connect. Empty only asks.
+    #[prost(string, tag = "2")]
+    pub api: ::prost::alloc::string::String,
+    /// The era of that server's log.
+    #[prost(uint64, tag = "3")]
+    pub era: u64,
+}
+/// The fields after `node` mean what those of the same names mean in Heartbeat.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CallResponse {
+    /// The id of the agent's node; 0 while it waits to join.
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    #[prost(bool, optional, tag = "2")]
+    pub has_leader: ::core::option::Option<bool>,
+    #[prost(uint64, tag = "3")]
+    pub furthest_lineage: u64,
+    #[prost(uint64, tag = "4")]
+    pub furthest_term: u64,
+    #[prost(uint64, tag = "5")]
+    pub furthest_revision: u64,
+    #[prost(uint64, tag = "6")]
+    pub furthest_number: u64,
+    #[prost(bytes = "bytes", tag = "7")]
+    pub furthest_signature: ::prost::bytes::Bytes,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberMessage {
     #[prost(oneof = "member_message::Kind", tags = "1, 2")]
@@ -5317,6 +5375,9 @@ pub struct ProxyStatus {
     /// The replicas that it would not reach after a failover.
     #[prost(string, repeated, tag = "6")]
     pub unreachable: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether it gets no news from the servers, although its agent does.
+    #[prost(bool, tag = "7")]
+    pub is_cut_off: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PrimaryState {
@@ -6068,7 +6129,7 @@ pub mod pledge_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Every agent serves this for other agents.
+    /// Every agent serves this for other agents, and for the servers.
     #[derive(Debug, Clone)]
     pub struct PledgeClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -6168,6 +6229,26 @@ pub mod pledge_client {
             req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Pledge", "Ask"));
             self.inner.unary(req, path, codec).await
         }
+        /// Asks which log the agent follows. A server calls each agent that has no session with it, and so does
+        /// `tenure recover`.
+        pub async fn call(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CallRequest>,
+        ) -> std::result::Result<tonic::Response<super::CallResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Small::default();
+            let path = http::uri::PathAndQuery::from_static("/tenure.v1.Pledge/Call");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Pledge", "Call"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -6188,8 +6269,14 @@ pub mod pledge_server {
             &self,
             request: tonic::Request<super::PledgeRequest>,
         ) -> std::result::Result<tonic::Response<super::PledgeResponse>, tonic::Status>;
+        /// Asks which log the agent follows. A server calls each agent that has no session with it, and so does
+        /// `tenure recover`.
+        async fn call(
+            &self,
+            request: tonic::Request<super::CallRequest>,
+        ) -> std::result::Result<tonic::Response<super::CallResponse>, tonic::Status>;
     }
-    /// Every agent serves this for other agents.
+    /// Every agent serves this for other agents, and for the servers.
     #[derive(Debug)]
     pub struct PledgeServer<T> {
         inner: Arc<T>,
@@ -6294,6 +6381,49 @@ pub mod pledge_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AskSvc(inner);
+                        let codec = crate::codec::Small::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tenure.v1.Pledge/Call" => {
+                    #[allow(non_camel_case_types)]
+                    struct CallSvc<T: Pledge>(pub Arc<T>);
+                    impl<T: Pledge> tonic::server::UnaryService<super::CallRequest>
+                    for CallSvc<T> {
+                        type Response = super::CallResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CallRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Pledge>::call(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CallSvc(inner);
                         let codec = crate::codec::Small::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -8243,6 +8373,12 @@ pub struct SponsorRequest {
     #[prost(bytes = "bytes", tag = "3")]
     pub public_key: ::prost::bytes::Bytes,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyProxyRequest {
+    /// The public key of the proxies, in the same form as in EnrolRequest.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub public_key: ::prost::bytes::Bytes,
+}
 /// A certificate for the key of the request.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Issued {
@@ -8548,6 +8684,27 @@ pub mod access_client {
             req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Access", "Sponsor"));
             self.inner.unary(req, path, codec).await
         }
+        /// Gives the proxies of the calling node a key that may only read the topology. Their earlier key ends.
+        pub async fn key_proxy(
+            &mut self,
+            request: impl tonic::IntoRequest<super::KeyProxyRequest>,
+        ) -> std::result::Result<tonic::Response<super::Issued>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Small::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tenure.v1.Access/KeyProxy",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Access", "KeyProxy"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Tells the caller whether to renew its key, and which CAs to trust.
         pub async fn standing(
             &mut self,
@@ -8735,6 +8892,11 @@ pub mod access_server {
         async fn sponsor(
             &self,
             request: tonic::Request<super::SponsorRequest>,
+        ) -> std::result::Result<tonic::Response<super::Issued>, tonic::Status>;
+        /// Gives the proxies of the calling node a key that may only read the topology. Their earlier key ends.
+        async fn key_proxy(
+            &self,
+            request: tonic::Request<super::KeyProxyRequest>,
         ) -> std::result::Result<tonic::Response<super::Issued>, tonic::Status>;
         /// Tells the caller whether to renew its key, and which CAs to trust.
         async fn standing(
@@ -8927,6 +9089,49 @@ pub mod access_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SponsorSvc(inner);
+                        let codec = crate::codec::Small::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tenure.v1.Access/KeyProxy" => {
+                    #[allow(non_camel_case_types)]
+                    struct KeyProxySvc<T: Access>(pub Arc<T>);
+                    impl<T: Access> tonic::server::UnaryService<super::KeyProxyRequest>
+                    for KeyProxySvc<T> {
+                        type Response = super::Issued;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::KeyProxyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Access>::key_proxy(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KeyProxySvc(inner);
                         let codec = crate::codec::Small::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -180,22 +180,31 @@ fn recovery_commands() -> Vec<(&'static str, Command)> {
             acks: 1,
             identities: [(NodeId(6), DataId(60))].into(),
             modified: Revision(11),
+            names: [(NodeId(6), name.clone())].into(),
             signature: recovery::Signature::default(),
         },
     };
-    let (after, tables) = (Some(above), shared_tables());
+    let (assurances, back, tables) = (assurances(), [name.clone()].into(), shared_tables());
     vec![
         (
             "BeginEra",
             Command::BeginEra {
                 succeeds: era,
                 above,
+                primaries: recovery::PrimariesKnownTo::Log,
             },
         ),
         ("Adopt", adopt),
         ("ReturnNode", Command::ReturnNode { member, name }),
         ("TakeOver", Command::TakeOver { era }),
-        ("ConfirmRecovery", Command::ConfirmRecovery { era, after }),
+        (
+            "ConfirmRecovery",
+            Command::ConfirmRecovery {
+                era,
+                assurances,
+                back,
+            },
+        ),
         ("ShareTables", Command::ShareTables { expected, tables }),
         (
             "DismissNode",
@@ -210,14 +219,21 @@ fn recovery_commands() -> Vec<(&'static str, Command)> {
     ]
 }
 
+fn assurances() -> recovery::Assurances {
+    let named = |name: &str| [name.parse().expect("a valid name")].into();
+    recovery::Assurances {
+        gone: named("db-2"),
+        trusted: named("db-3"),
+    }
+}
+
 fn settings(modified: Revision) -> Settings {
     Settings {
         modified,
         recovery: Some(recovery::Recovery {
             lineage: recovery::Lineage(7),
-            stage: recovery::RecoveryStage::Unconfirmed,
-            confirmed: Era(3),
-            others_are_gone: true,
+            stage: recovery::RecoveryStage::AwaitsAgents,
+            assurances: assurances(),
         }),
         backed_up: Some(Timestamp(12)),
         shared: Some(shared_tables()),

@@ -1,34 +1,39 @@
 //! Compares this leader's log with the logs that agents have heard of (promises 1 and 10), and
-//! decides when to begin an era or to take over. [`crate::recovery`] describes the protocol.
+//! decides whom to ask for a promise, and when to take over. [`crate::recovery`] has the rules.
 
 use crate::controller::Context;
-use crate::recovery::{AgentCounts, Census, ERAS_AHEAD_MAX, LeaderContact};
-use crate::{
-    Command, Era, Finding, Heartbeat, HighWaterMark, Millis, Moment, NodeId, Problem, Revision,
-    Severity, Subject,
+use crate::recovery::{
+    AgentCounts, Allegiance, Assurances, Census, LED_FOR, LeaderContact, STALL_MAX,
 };
-use std::collections::BTreeMap;
+use crate::{
+    Command, Era, Finding, Heartbeat, HighWaterMark, Millis, Moment, NodeId, NodeName, Problem,
+    Revision, Severity, Subject,
+};
+use std::collections::{BTreeMap, BTreeSet};
 
-/// How long a restored leader listens for agents and old servers, if its state expects no agent.
+/// How long a restored leader listens for the agents that it does not expect. One of them may
+/// report a living leader.
 const LISTEN_FOR: Millis = Millis(2_000);
-/// Two restored leaders could outbid each other for ever. So each waits for its own share of this
-/// time before it bids again.
-const BID_AGAIN_WITHIN: Millis = Millis(2_000);
-/// The most witnesses that the status names.
-const NAMED_MAX: usize = 4;
+/// The most witnesses, and the most silent nodes, that the status names.
+const NAMED_MAX: usize = 16;
 
-/// What an agent knows, and this leader's log does not.
+/// Why an agent gets no grant from this leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::controller) enum AgentEvidence {
-    /// The agent follows another restore in this era, which is the leader's own or a later one.
+    /// The agent hears the leader of another lineage.
+    OtherLeader,
+    /// The agent hears no leader, but stays with another lineage until an era above this one
+    /// begins.
     OtherLineage(Era),
     /// This log went further once, up to this era.
     SetBack(Era),
-    /// The agent claims one of the above without a leader's signature.
+    /// The agent claims to know of this era without a leader's signature.
     Unproven(Era),
+    /// R5: an operator has declared the node gone, so the servers that it follows may be alive too.
+    Returned,
 }
 
-/// The agents that have heard of more than this leader's log has. They get no grant, so they keep
+/// The agents that know something which this leader's log does not. They get no grant, so they keep
 /// their evidence.
 #[derive(Debug, Clone)]
 pub(in crate::controller) struct Witnesses {
@@ -40,6 +45,8 @@ pub(in crate::controller) struct Witnesses {
     /// The census at the latest sweep. It is not taken while all agents follow this log.
     counts: AgentCounts,
     has_heard_other_lineage: bool,
+    /// The nodes that are declared gone, but follow this log, such as on a new machine.
+    back: BTreeSet<NodeName>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -48,6 +55,8 @@ struct Witness {
     contact: LeaderContact,
     /// When the leader first heard this evidence.
     since: Moment,
+    /// When the agent last reported the leader of another lineage.
+    led_at: Option<Moment>,
 }
 
 impl Witnesses {
@@ -59,6 +68,7 @@ impl Witnesses {
             census: Census::default(),
             counts: AgentCounts::default(),
             has_heard_other_lineage: false,
+            back: BTreeSet::new(),
         }
     }
 
@@ -73,193 +83,203 @@ impl Witnesses {
 
     /// Notes what a heartbeat proves. `own` is the mark of this leader's latest grant.
     pub fn hear(&mut self, ctx: Context<'_>, node: NodeId, beat: &Heartbeat, own: HighWaterMark) {
-        if !ctx.state.believes(node) {
-            return;
+        if ctx.state.believes(node) {
+            self.census.hear(ctx.now, node, beat);
+            self.judge(ctx, node, beat.allegiance(), own);
         }
-        let heard = beat.high_water_mark;
-        self.census.hear(ctx.now, node, beat);
-        self.has_heard_other_lineage |= heard.lineage != own.lineage;
-        let Some(mut evidence) = self.claim(heard, own) else {
-            self.all.remove(&node);
-            return;
-        };
-        if !ctx.verify(&heard.statement(node), heard.signature) {
-            evidence = AgentEvidence::Unproven(heard.revision.era());
-        }
-        let known = self
-            .all
-            .get(&node)
-            .filter(|witness| witness.evidence == evidence);
-        let (since, contact) = (known.map_or(ctx.now, |witness| witness.since), beat.contact);
-        self.all.insert(
-            node,
-            Witness {
-                evidence,
-                contact,
-                since,
-            },
-        );
     }
 
-    /// What a mark shows if it is genuine.
-    fn claim(&self, heard: HighWaterMark, own: HighWaterMark) -> Option<AgentEvidence> {
-        let era = heard.revision.era();
-        if era < self.era() {
-            return None;
+    /// As [`Self::hear`], for an agent's answer to a call.
+    pub fn hear_answer(
+        &mut self,
+        ctx: Context<'_>,
+        node: NodeId,
+        allegiance: Allegiance,
+        own: HighWaterMark,
+    ) {
+        if ctx.state.believes(node) {
+            self.census.hear_answer(ctx.now, node, allegiance);
+            self.judge(ctx, node, allegiance, own);
         }
-        if heard.lineage != own.lineage {
-            return Some(AgentEvidence::OtherLineage(era));
+    }
+
+    fn judge(&mut self, ctx: Context<'_>, node: NodeId, heard: Allegiance, own: HighWaterMark) {
+        self.has_heard_other_lineage |= heard.mark.lineage != own.lineage;
+        let is_signed = || ctx.verify(&heard.mark.statement(node), heard.mark.signature);
+        let (era, is_gone) = (heard.mark.revision.era(), ctx.state.is_declared_gone(node));
+        if is_gone && heard.mark.ballot() == own.ballot() && is_signed() {
+            self.back.insert(ctx.name_of(node));
         }
+        let is_foreign = heard.mark.lineage != own.lineage && !heard.is_new();
+        let is_led = is_foreign && heard.contact == LeaderContact::Present && is_signed();
+        let evidence = if is_led || (is_foreign && self.has_just_lost_leader(ctx, node)) {
+            Some(AgentEvidence::OtherLeader)
+        } else if is_foreign && !is_gone && self.had_other_leader(ctx, node) {
+            Some(AgentEvidence::OtherLineage(era.max(self.era())))
+        } else if era < self.era() {
+            (is_foreign && is_gone && !ctx.state.awaits_agents()).then_some(AgentEvidence::Returned)
+        } else if is_foreign {
+            Some(AgentEvidence::OtherLineage(era))
+        } else {
+            self.is_ahead(heard.mark, own)
+                .then_some(AgentEvidence::SetBack(era))
+        };
+        let evidence = match evidence {
+            None => {
+                self.all.remove(&node);
+                return;
+            }
+            Some(AgentEvidence::OtherLineage(_) | AgentEvidence::SetBack(_)) if !is_signed() => {
+                AgentEvidence::Unproven(era)
+            }
+            Some(evidence) => evidence,
+        };
+        let known = self.all.get(&node);
+        let known = known.filter(|witness| witness.evidence == evidence);
+        let witness = Witness {
+            evidence,
+            contact: heard.contact,
+            since: known.map_or(ctx.now, |witness| witness.since),
+            led_at: is_led
+                .then_some(ctx.now)
+                .or(known.and_then(|witness| witness.led_at)),
+        };
+        self.all.insert(node, witness);
+    }
+
+    /// Whether the agent's own leader has been silent for no longer than a busy one can be. Without
+    /// this, an operator who repeats `tenure recover` takes the agent at the next election there.
+    fn has_just_lost_leader(&self, ctx: Context<'_>, node: NodeId) -> bool {
+        let Some(&Witness {
+            since,
+            led_at: Some(led_at),
+            ..
+        }) = self.all.get(&node)
+        else {
+            return false;
+        };
+        let was_alive = led_at.since(since) >= LED_FOR || ctx.state.is_declared_gone(node);
+        was_alive && ctx.now.since(led_at) < STALL_MAX
+    }
+
+    /// R3: a leader that was known to be alive may only have stalled. So its agents are not free
+    /// to be taken when they lose it.
+    fn had_other_leader(&self, ctx: Context<'_>, node: NodeId) -> bool {
+        self.all
+            .get(&node)
+            .is_some_and(|witness| match witness.evidence {
+                AgentEvidence::OtherLeader => ctx.now.since(witness.since) >= LED_FOR,
+                AgentEvidence::OtherLineage(_) => true,
+                AgentEvidence::SetBack(_)
+                | AgentEvidence::Unproven(_)
+                | AgentEvidence::Returned => false,
+            })
+    }
+
+    /// Whether a mark of this lineage shows a grant that this leader's log does not explain.
+    fn is_ahead(&self, heard: HighWaterMark, own: HighWaterMark) -> bool {
         let reached = if heard.term < own.term {
             self.elected_at
         } else {
             own.revision
         };
-        let has_later_grant = (heard.term, heard.grant) > (own.term, own.grant);
-        (heard.revision > reached || has_later_grant).then_some(AgentEvidence::SetBack(era))
+        heard.revision > reached || (heard.term, heard.grant) > (own.term, own.grant)
     }
 
     /// Forgets the nodes that were removed or revoked, and counts the agents if a decision depends
     /// on that.
     pub fn sweep(&mut self, ctx: Context<'_>) {
         self.all.retain(|node, _| ctx.state.believes(*node));
-        if std::mem::take(&mut self.has_heard_other_lineage) || ctx.state.awaits_agents() {
+        let gone = &ctx.state.recovery().assurances.gone;
+        self.back.retain(|node| gone.contains(node));
+        if std::mem::take(&mut self.has_heard_other_lineage)
+            || self.counts.hearing_other_leader > 0
+            || ctx.state.awaits_agents()
+        {
             self.census.expire(ctx.now, ctx.state);
             self.counts = self.census.count(ctx.state, ctx.key);
         }
     }
 
     /// Whether the leader may answer a heartbeat. A grant makes the agent of an earlier era leave
-    /// its leader for good.
+    /// its log for good.
     pub fn may_answer(&self, ctx: Context<'_>, node: NodeId, beat: &Heartbeat) -> bool {
-        let counts = &self.counts;
+        let heard = beat.allegiance();
         if self.of(node).is_some() {
             false
         } else if ctx.state.awaits_agents() {
-            // An agent that has promised cannot go back, so the others must follow it.
-            counts.is_majority(counts.available) || counts.promised > 0
-        } else if beat.high_water_mark.lineage == ctx.state.recovery().lineage {
+            self.counts.may_ask() && self.has_listened(ctx)
+        } else if heard.is_new() || heard.mark.lineage == ctx.state.recovery().lineage {
             true
         } else {
-            // A copy may have taken over while it had no agent at all. A new agent has no leader to
-            // leave.
-            let is_new = beat.high_water_mark == HighWaterMark::default();
-            let is_accepted = counts.following > 0 || ctx.state.recovery().others_are_gone;
-            is_new
-                || counts.is_majority(counts.available)
-                || (is_accepted && beat.contact == LeaderContact::Lost)
+            heard.contact == LeaderContact::Lost && self.counts.may_ask()
         }
     }
 
-    /// The command that begins a new era or takes over, once the evidence is complete.
-    ///
-    /// A deposed leader hears of later terms too. So evidence counts only if a quorum has confirmed
-    /// this leader since, at `confirmed`.
-    pub fn decision(&self, ctx: Context<'_>, confirmed: Moment) -> Option<Command> {
-        let succeeds = ctx.state.era();
-        let limit = Era(ctx
-            .state
-            .recovery()
-            .confirmed
-            .0
-            .saturating_add(ERAS_AHEAD_MAX));
-        let (mut set_back, mut others) = (Vec::new(), Vec::new());
-        for (node, witness) in self
-            .all
-            .iter()
-            .filter(|(_, witness)| witness.since < confirmed)
-        {
-            match witness.evidence {
-                // A key without rights could keep the mark of an abandoned restore, and show it at
-                // a time of its choice.
-                AgentEvidence::OtherLineage(_)
-                    if !ctx.state.awaits_agents()
-                        && ctx.state.services_on(*node).next().is_none() => {}
-                // The servers that have the rest of the log are alive, so this leader is the copy.
-                AgentEvidence::SetBack(_)
-                    if witness.contact != LeaderContact::Lost && !ctx.state.awaits_agents() => {}
-                AgentEvidence::SetBack(era) if era < limit => set_back.push(era),
-                AgentEvidence::OtherLineage(era) if era < limit => others.push(era),
-                AgentEvidence::SetBack(_)
-                | AgentEvidence::OtherLineage(_)
-                | AgentEvidence::Unproven(_) => {}
-            }
+    /// The command that takes over, or that notes the return of nodes, if one is due.
+    pub fn decision(&self, ctx: Context<'_>) -> Option<Command> {
+        let era = ctx.state.era();
+        if !self.back.is_empty() {
+            return Some(Command::ConfirmRecovery {
+                era,
+                assurances: Assurances::default(),
+                back: self.back.clone(),
+            });
         }
-        let Some(above) = set_back.iter().chain(&others).copied().max() else {
-            return self
-                .may_take_over(ctx)
-                .then_some(Command::TakeOver { era: succeeds });
-        };
-        let counts = &self.counts;
-        let is_due = if ctx.state.awaits_agents() {
-            counts.is_majority(counts.available) && self.may_bid(ctx)
-        } else if let Some(other) = others.into_iter().max() {
-            // The other restore has lost this era. In a later era it may be an operator's choice,
-            // so an admin must decide.
-            other == succeeds && counts.is_majority(counts.following)
-        } else {
-            // One faulty node must not disturb all services.
-            set_back.len() > 1 || has_one_node_at_most(ctx)
-        };
-        is_due.then_some(Command::BeginEra { succeeds, above })
+        let is_due =
+            ctx.state.awaits_agents() && self.counts.may_take_over() && self.has_listened(ctx);
+        is_due.then_some(Command::TakeOver { era })
     }
 
-    fn may_take_over(&self, ctx: Context<'_>) -> bool {
-        let has_no_agents = || {
-            let knows_nobody = joined(ctx).next().is_none() && ctx.state.servers().len() == 1;
-            let has_listened = ctx.now.since(self.since) >= LISTEN_FOR;
-            // Otherwise a key without rights could hold up the restore even after an operator's
-            // word.
-            let awaited = match ctx.state.recovery().others_are_gone {
-                true => self.counts.with_instances,
-                false => self.counts.all,
-            };
-            awaited == 0 && (has_listened || knows_nobody)
-        };
-        ctx.state.awaits_agents()
-            && (self.counts.is_majority(self.counts.promised) || has_no_agents())
-    }
-
-    fn may_bid(&self, ctx: Context<'_>) -> bool {
-        let recovery = ctx.state.recovery();
-        let mut share = crate::Digest::new();
-        share.update(&self.era().0.to_le_bytes());
-        share.update(&recovery.lineage.0.to_le_bytes());
-        let pause = Millis(share.value().checked_rem(BID_AGAIN_WITHIN.0).unwrap_or(0));
-        self.era() == recovery.confirmed || ctx.now.since(self.since) >= pause
+    /// Whether the agents for which the counts do not wait have had time to speak.
+    fn has_listened(&self, ctx: Context<'_>) -> bool {
+        let mut nodes = ctx.state.nodes().values();
+        let knows_nobody = ctx.state.servers().len() == 1
+            && !nodes.any(|node| node.is_present() && node.member().has_joined());
+        let awaits_all = self.counts.gone == 0 && self.counts.all > 0;
+        awaits_all || knows_nobody || ctx.now.since(self.since) >= LISTEN_FOR
     }
 
     /// What the recovery needs from an operator.
-    pub fn findings(&self, ctx: Context<'_>) -> Vec<Finding> {
+    ///
+    /// A deposed leader hears of later terms too. So an agent shows that the log was set back only
+    /// if a quorum has confirmed this leader since, at `confirmed`.
+    pub fn findings(&self, ctx: Context<'_>, confirmed: Moment) -> Vec<Finding> {
+        let about = |node: NodeId| Subject::Node(ctx.state.named(node));
         let finding = |(node, witness): (&NodeId, &Witness)| {
-            let problem = match witness.evidence {
-                AgentEvidence::Unproven(era) => Problem::EraUnproven(era),
-                AgentEvidence::OtherLineage(era) if !ctx.state.awaits_agents() => {
-                    Problem::FollowsOtherRestore(era)
+            let (problem, severity) = match witness.evidence {
+                AgentEvidence::OtherLeader => (Problem::LedByOtherServers, Severity::Critical),
+                AgentEvidence::OtherLineage(era) => {
+                    (Problem::FollowsOtherRestore(era), Severity::Warning)
                 }
-                AgentEvidence::OtherLineage(_) | AgentEvidence::SetBack(_) => return None,
+                AgentEvidence::SetBack(era)
+                    if witness.since < confirmed && witness.contact == LeaderContact::Lost =>
+                {
+                    (Problem::RemembersMore(era), Severity::Critical)
+                }
+                AgentEvidence::SetBack(_) => return None,
+                AgentEvidence::Unproven(era) => (Problem::EraUnproven(era), Severity::Warning),
+                AgentEvidence::Returned => (Problem::GoneButRunning, Severity::Warning),
             };
-            Some(problem.of(Subject::Node(ctx.state.named(*node)), Severity::Warning))
+            Some(problem.of(about(*node), severity))
         };
         let mut found = Vec::from_iter(self.all.iter().filter_map(finding).take(NAMED_MAX));
+        let nodes = || ctx.state.nodes().keys().copied();
+        let gone = nodes().filter(|node| {
+            ctx.state.is_declared_gone(*node)
+                && ctx.state.believes(*node)
+                && self.of(*node).is_none()
+        });
+        found.extend(gone.map(|node| Problem::DeclaredGone.of(about(node), Severity::Warning)));
         if ctx.state.awaits_agents() {
-            let AgentCounts { all, available, .. } = self.counts;
-            let (all, available) = (all as u64, available as u64);
-            found.push(
-                Problem::AwaitsAgents { available, all }.of(Subject::Servers, Severity::Unknown),
-            );
+            let silent = nodes().filter(|node| {
+                ctx.state.expects_agent(*node)
+                    && !ctx.state.is_declared_gone(*node)
+                    && !self.census.has_heard(*node)
+            });
+            let silent = Vec::from_iter(silent.map(|node| ctx.name_of(node)).take(NAMED_MAX));
+            found.push(Problem::AwaitsAgents { silent }.of(Subject::Servers, Severity::Unknown));
         }
         found
     }
-}
-
-fn joined(ctx: Context<'_>) -> impl Iterator<Item = NodeId> {
-    let nodes = ctx.state.nodes().values();
-    nodes
-        .filter(|node| node.is_present() && node.member().has_joined())
-        .map(|node| node.id)
-}
-
-fn has_one_node_at_most(ctx: Context<'_>) -> bool {
-    joined(ctx).nth(1).is_none()
 }

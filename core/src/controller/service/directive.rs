@@ -3,8 +3,8 @@
 use super::{ServiceState, Stage, View, replicas, restraint, start};
 use crate::store::Acks;
 use crate::{
-    Cause, DesiredRole, Directive, Epoch, InstanceRole, Member, MembershipRecord, Millis, NodeId,
-    Pledger, Presence, ReplicaKind, ServiceName, decision::SwitchoverStep,
+    Cause, DesiredRole, Directive, Epoch, InstanceRole, Member, Millis, NodeId, Pledger, Presence,
+    ReplicaKind, ServiceName, decision::SwitchoverStep,
 };
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ impl ServiceState {
     pub(super) fn directive(&self, view: &View<'_>, member: Member) -> Directive {
         let standby = Directive {
             leaseholder: view.assignment.primary.filter(|_| !view.needs_quorum()),
-            membership_record: Some(MembershipRecord::of(view.assignment)),
+            membership_record: Some(view.ctx.state.membership_record(view.assignment)),
             ..Directive::plain(view.name, view.assignment.epoch, DesiredRole::Standby)
         };
         if view.assignment.primary == Some(member) {

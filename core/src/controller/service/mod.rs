@@ -47,7 +47,7 @@ mod view;
 pub(super) use replicas::has_its_place;
 pub(super) use view::View;
 
-use super::{Moved, OperatorRequest, effects::Effects};
+use super::{OperatorRequest, effects::Effects};
 use crate::decision::{Blocker, BlockerKind, Notice, SwitchoverStep};
 use crate::{Cause, Directive, Member, Millis, Moment, NodeId, Outcome, Position, ServiceName};
 use assessment::Assessment;
@@ -58,7 +58,7 @@ use membership::Members;
 use observed::Observed;
 use proposal::Fate;
 use rebuild::Rebuild;
-use roll_call::{Absent, RollCall, Vouched};
+use roll_call::RollCall;
 use std::collections::BTreeMap;
 use switchover::Switchover;
 
@@ -122,7 +122,7 @@ impl ServiceState {
         }
         self.unconfirmed
             .take_if(|unconfirmed| unconfirmed.complete(view, effects));
-        self.end_roll_call(view, effects);
+        self.end_roll_call(view);
         self.members.settle(view, effects);
         // The entry changes the assignment's revision, and would void a promotion.
         if !self.is_changing() {
@@ -167,11 +167,10 @@ impl ServiceState {
     }
 
     /// Goes on after the log has adopted the result of a roll call.
-    fn end_roll_call(&mut self, view: &View<'_>, effects: &mut Effects) {
-        let Stage::RollCall(call) = &mut self.stage else {
+    fn end_roll_call(&mut self, view: &View<'_>) {
+        if !matches!(self.stage, Stage::RollCall(_)) {
             return;
-        };
-        let vouched = call.vouched.take();
+        }
         self.stage = Stage::Steady;
         if let Some(primary) = view.assignment.primary {
             // An earlier leader may have granted a lease until the primary's agent heard of this
@@ -185,20 +184,6 @@ impl ServiceState {
             if view.primary().is_some() {
                 self.observed.on_heartbeat(view, primary);
             }
-        }
-        let Some(Vouched { ask, request }) = vouched else {
-            return;
-        };
-        let epoch = view.assignment.epoch;
-        match view
-            .primary_node()
-            .filter(|node| view.heard(*node).is_some())
-        {
-            Some(to) => effects.answer(ask, Ok(Moved { to, epoch })),
-            None => match start::on_request(view, &self.observed, ask, request, effects) {
-                Ok(stage) => self.stage = stage,
-                Err(blocker) => effects.answer(ask, Err(blocker)),
-            },
         }
     }
 
@@ -362,16 +347,9 @@ impl ServiceState {
         effects: &mut Effects,
     ) -> Result<(), Blocker> {
         if roll_call::is_due(view) {
-            if !matches!(request, OperatorRequest::Failover { fenced: true, .. }) {
-                return Err(roll_call::blocker(view));
-            }
-            roll_call::result(view, Absent::AssumeOff)?;
-            if let Some(earlier) = self.call_roll().vouched.replace(Vouched { ask, request }) {
-                effects.answer(earlier.ask, Err(Blocker::Overtaken));
-            }
-            return Ok(());
+            return Err(roll_call::blocker(view));
         }
-        self.end_roll_call(view, effects);
+        self.end_roll_call(view);
         if let Some(activity) = self.activity(view) {
             let service = view.name.clone();
             return Err(Blocker::Busy { service, activity });
@@ -473,9 +451,6 @@ impl ServiceState {
 
     /// The request that has begun the present stage.
     fn open_request(&self) -> Option<u64> {
-        if let Stage::RollCall(call) = &self.stage {
-            return call.vouched.as_ref().map(|vouched| vouched.ask);
-        }
         Some(self.change()?.request.as_ref()?.ask)
     }
 

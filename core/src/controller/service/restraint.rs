@@ -115,9 +115,24 @@ pub(super) fn log_is_current(view: &View<'_>) -> Result<(), Blocker> {
     later_epoch(view).and_then(|()| no_witness(view))
 }
 
-/// Fails if the agent of an instance proves that it has heard of a later log than this leader's, or
-/// if most of them say so.
+/// As [`log_is_current`], for an operator who chooses the data and accepts any loss. The next epoch
+/// must still be new.
+pub(super) fn may_overrule(view: &View<'_>) -> Result<(), Blocker> {
+    let next = view.ctx.state.epoch_after(view.assignment);
+    match later_epoch(view) {
+        Err(Blocker::LaterEpoch { heard, .. }) if heard < next => no_witness(view),
+        checked => checked.and_then(|()| no_witness(view)),
+    }
+}
+
+/// R6: fails if the agent of an instance proves that it has heard of more than this leader's log,
+/// or if most of them say so.
 pub(super) fn no_witness(view: &View<'_>) -> Result<(), Blocker> {
+    // A restore on a node that this log has dropped must not cost a living service its failover.
+    let is_dropped = |node| {
+        let assignment = view.assignment;
+        assignment.primary.is_some() && !view.policy.stateless && !assignment.is_member(node)
+    };
     let mut unproven = 0_usize;
     for id in view.nodes() {
         let Some(evidence) = view.cluster.witnesses.of(id) else {
@@ -125,7 +140,12 @@ pub(super) fn no_witness(view: &View<'_>) -> Result<(), Blocker> {
         };
         let node = view.ctx.name_of(id);
         match evidence {
-            AgentEvidence::OtherLineage(_) => return Err(Blocker::Superseded { node }),
+            AgentEvidence::OtherLeader | AgentEvidence::OtherLineage(_) if !is_dropped(id) => {
+                return Err(Blocker::Superseded { node });
+            }
+            AgentEvidence::OtherLeader
+            | AgentEvidence::OtherLineage(_)
+            | AgentEvidence::Returned => {}
             AgentEvidence::SetBack(_) => return Err(Blocker::SetBack { node }),
             AgentEvidence::Unproven(_) => unproven = unproven.saturating_add(1),
         }

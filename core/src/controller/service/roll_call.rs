@@ -10,16 +10,15 @@
 //! 4. One entry adopts that membership record. If its primary does not serve, an ordinary failover
 //!    follows.
 //!
-//! If no agent can prove its record with a signature, as with a new CA, the roll call needs answers
-//! from all, and most of their records must agree.
+//! Where that is not enough, it waits for an operator's
+//! [`Assurances`](crate::recovery::Assurances): that a member is gone, or that a record counts
+//! without a signature.
 
 use super::{RETRY_AFTER, View};
-use crate::controller::OperatorRequest;
 use crate::controller::effects::{Effects, Proposal};
-use crate::recovery::RecoveryStage;
 use crate::{
-    Command, Epoch, Era, InstanceStatus, MembershipRecord, Moment, NodeId, decision::Blocker,
-    limits::CONSIDERED_MAX,
+    Command, Epoch, Era, InstanceStatus, MembershipRecord, Moment, NodeId, NodeName,
+    decision::Blocker, limits::CONSIDERED_MAX,
 };
 use std::collections::BTreeSet;
 
@@ -27,25 +26,6 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, Default)]
 pub(super) struct RollCall {
     proposed_at: Option<Moment>,
-    /// Set once an operator has said that the nodes which do not answer are off.
-    pub vouched: Option<Vouched>,
-}
-
-/// A `failover --fenced` that waits for the end of the roll call.
-#[derive(Debug, Clone)]
-pub(super) struct Vouched {
-    /// The number under which the operator expects the answer.
-    pub ask: u64,
-    pub request: OperatorRequest,
-}
-
-/// What the roll call does about a node that has not answered.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Absent {
-    /// The node may be the primary, so there is no result without it.
-    Await,
-    /// An operator has said that the node is off.
-    AssumeOff,
 }
 
 impl RollCall {
@@ -54,21 +34,10 @@ impl RollCall {
         let is_due = self
             .proposed_at
             .is_none_or(|at| view.now.since(at) >= RETRY_AFTER);
-        let state = view.ctx.state;
-        if is_due && self.vouched.is_some() && state.recovery().stage == RecoveryStage::AwaitsAgents
-        {
-            self.proposed_at = Some(view.now);
-            let (era, after) = (state.era(), None);
-            effects.propose(Proposal::Recovery, Command::ConfirmRecovery { era, after });
-        }
         if !view.may_grant() || !is_due {
             return;
         }
-        let absent = match self.vouched {
-            Some(_) => Absent::AssumeOff,
-            None => Absent::Await,
-        };
-        let Ok(membership_record) = result(view, absent) else {
+        let Ok(membership_record) = result(view) else {
             return;
         };
         self.proposed_at = Some(view.now);
@@ -103,91 +72,109 @@ fn answer<'a>(view: &View<'a>, node: NodeId) -> Option<&'a InstanceStatus> {
     known.status(view.name).filter(|_| has_promised)
 }
 
-/// The membership record to adopt, or the nodes whose answers are missing.
-pub(super) fn result(view: &View<'_>, absent: Absent) -> Result<MembershipRecord, Blocker> {
-    // A log that awaits its agents will outbid the witnesses by itself.
-    if !view.ctx.state.awaits_agents() {
-        super::restraint::no_witness(view)?;
-    }
-    let signed = Vec::from_iter(statuses(view).filter_map(|status| view.signed_record(status)));
-    let unsigned = signed
-        .is_empty()
-        .then(|| unsigned_record(view, absent))
-        .flatten();
+/// R4: the membership record to adopt, or why there is none yet.
+fn result(view: &View<'_>) -> Result<MembershipRecord, Blocker> {
+    super::restraint::no_witness(view)?;
+    let assurances = &view.ctx.state.recovery().assurances;
+    let proven = Vec::from_iter(statuses(view).filter_map(|(node, status)| {
+        match assurances.trusted.contains(&view.ctx.name_of(node)) {
+            true => status.membership_record.as_ref(),
+            false => view.signed_record(status),
+        }
+    }));
     let restored = view.assignment.recovering.as_deref();
-    let latest = latest_of(signed.iter().copied().chain(unsigned).chain(restored));
+    let latest = proven
+        .iter()
+        .copied()
+        .chain(restored)
+        .max_by_key(|record| order(record));
     let latest = latest.cloned().unwrap_or_default();
-    // An agent may have heard of an epoch without a record that proves its primary. Only an
-    // operator can overrule it.
-    let is_ahead = |node: &NodeId| {
-        view.status(*node)
-            .is_some_and(|status| status.primary_state.epoch() > latest.epoch)
-    };
-    let ahead = view.nodes().find(is_ahead);
-    let is_overruled = absent == Absent::AssumeOff && !signed.is_empty();
-    let knows_latest_primary =
-        latest.epoch >= view.assignment.epoch && (ahead.is_none() || is_overruled);
-    match absent {
-        Absent::Await => {
-            let missing = missing(view, &latest);
-            if let Some(node) = ahead.filter(|_| missing.is_empty() && !signed.is_empty()) {
-                let node = view.ctx.name_of(node);
-                return Err(Blocker::ClaimUnproven { node });
-            }
-            let has_instances = view.nodes().next().is_some();
-            if missing.is_empty() && has_instances && knows_latest_primary {
-                return Ok(latest);
-            }
-            Err(Blocker::RollCall {
-                service: view.name.clone(),
-                missing: view.names(missing.into_iter().take(CONSIDERED_MAX)),
-            })
-        }
-        Absent::AssumeOff => {
-            let is_placed = latest
-                .primary
-                .is_some_and(|primary| view.instance(primary.node).is_some());
-            if is_placed && knows_latest_primary {
-                // Only the primary itself may have heard that it went on alone. The restored mode
-                // does not rule that out, because it may have changed since the backup.
-                let own = latest
-                    .primary
-                    .and_then(|primary| answer(view, primary.node));
-                let acks = own.map_or(0, |_| latest.acks);
-                return Ok(MembershipRecord { acks, ..latest });
-            }
-            // A node that does not answer may know any epoch of the earlier eras.
-            Ok(MembershipRecord {
-                epoch: Epoch(view.ctx.state.era().floor()),
-                ..MembershipRecord::default()
-            })
-        }
+    let missing = missing(view, &latest);
+    let names = missing.iter().map(|node| name_in(view, &latest, *node));
+    let awaited = names.filter(|name| !assurances.gone.contains(name));
+    let awaited = Vec::from_iter(awaited.take(CONSIDERED_MAX));
+    let knows_nothing = latest.epoch < view.assignment.epoch && missing.is_empty();
+    if !awaited.is_empty() || knows_nothing || view.nodes().next().is_none() {
+        return Err(Blocker::RollCall {
+            service: view.name.clone(),
+            missing: awaited,
+        });
     }
+    if proven.is_empty() {
+        no_later_record(view, &latest)?;
+    }
+    // An agent may have heard of an epoch without a record that proves its primary.
+    let is_ahead = |node: &NodeId| {
+        view.ctx.state.believes(*node)
+            && view
+                .status(*node)
+                .is_some_and(|status| status.primary_state.epoch() > latest.epoch)
+    };
+    if let Some(node) = view.nodes().find(is_ahead) {
+        let node = view.ctx.name_of(node);
+        return Err(Blocker::ClaimUnproven { node });
+    }
+    Ok(match missing.is_empty() {
+        true => latest,
+        false => without_the_gone(view, latest),
+    })
 }
 
-fn latest_of<'a>(
-    records: impl Iterator<Item = &'a MembershipRecord>,
-) -> Option<&'a MembershipRecord> {
-    records.max_by_key(|record| (record.epoch, record.modified))
+fn order(record: &MembershipRecord) -> (Epoch, crate::Revision) {
+    (record.epoch, record.modified)
 }
 
-/// The latest record if no agent can prove one, as after a restore without the CA's key. One node's
-/// word is not enough then: all must have answered, and most of those with a record must have the
-/// same one.
-fn unsigned_record<'a>(view: &'a View<'_>, absent: Absent) -> Option<&'a MembershipRecord> {
-    let all = Vec::from_iter(statuses(view).filter_map(|status| status.membership_record.as_ref()));
-    let latest = latest_of(all.iter().copied())?;
-    let is_agreed = all.iter().filter(|record| **record == latest).count() > all.len() / 2;
-    let has_all_answers =
-        absent == Absent::AssumeOff || view.nodes().all(|node| answer(view, node).is_some());
-    (is_agreed && has_all_answers).then_some(latest)
+/// A node's name. The log may have lost the node, but the record has its name.
+fn name_in(view: &View<'_>, record: &MembershipRecord, node: NodeId) -> NodeName {
+    let is_known = view.ctx.state.nodes().contains_key(&node);
+    let recorded = record.names.get(&node).filter(|_| !is_known);
+    recorded.cloned().unwrap_or_else(|| view.ctx.name_of(node))
 }
 
-fn statuses<'a>(view: &'a View<'_>) -> impl Iterator<Item = &'a InstanceStatus> {
+/// Fails if an agent has a later record than `latest`. No agent can prove its record here, as after
+/// a restore without the CA's key, so only an operator can say whether it is true.
+fn no_later_record(view: &View<'_>, latest: &MembershipRecord) -> Result<(), Blocker> {
+    let records = statuses(view)
+        .filter_map(|(node, status)| Some((node, status.membership_record.as_ref()?)));
+    let is_primary = |node, record: &MembershipRecord| {
+        record.primary.is_some_and(|primary| primary.node == node)
+    };
+    let later = records
+        .filter(|(_, record)| order(record) > order(latest))
+        .max_by_key(|(node, record)| (order(record), is_primary(*node, record)));
+    let Some((node, record)) = later else {
+        return Ok(());
+    };
+    Err(Blocker::RecordUnproven {
+        node: view.ctx.name_of(node),
+        primary: record
+            .primary
+            .map(|primary| name_in(view, record, primary.node)),
+    })
+}
+
+/// What is certain although some members are gone, and have not answered.
+fn without_the_gone(view: &View<'_>, latest: MembershipRecord) -> MembershipRecord {
+    let primary = latest.primary.map(|primary| primary.node);
+    let placed = primary.filter(|primary| view.instance(*primary).is_some());
+    let Some(primary) = placed.filter(|_| latest.epoch >= view.assignment.epoch) else {
+        // A node that does not answer may know any epoch of the earlier eras.
+        return MembershipRecord {
+            epoch: Epoch(view.ctx.state.era().floor()),
+            ..MembershipRecord::default()
+        };
+    };
+    // Only the primary itself may have heard that it went on alone. The restored mode does not rule
+    // that out, because it may have changed since the backup.
+    let acks = answer(view, primary).map_or(0, |_| latest.acks);
+    MembershipRecord { acks, ..latest }
+}
+
+fn statuses<'a>(view: &'a View<'_>) -> impl Iterator<Item = (NodeId, &'a InstanceStatus)> {
     let believed = view
         .members()
         .filter(|known| view.ctx.state.believes(known.member.node));
-    believed.filter_map(|known| known.status(view.name))
+    believed.filter_map(|known| Some((known.member.node, known.status(view.name)?)))
 }
 
 /// Why the service has no known primary yet.
@@ -196,9 +183,7 @@ pub(super) fn blocker(view: &View<'_>) -> Blocker {
         service: view.name.clone(),
         missing: Vec::new(),
     };
-    result(view, Absent::Await)
-        .err()
-        .unwrap_or_else(being_recorded)
+    result(view).err().unwrap_or_else(being_recorded)
 }
 
 /// A primary that still serves proves that it has no successor. Otherwise any instance may have

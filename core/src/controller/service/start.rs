@@ -176,7 +176,10 @@ pub(super) fn on_request(
     request: OperatorRequest,
     effects: &mut Effects,
 ) -> Result<Stage, Blocker> {
-    restraint::log_is_current(view)?;
+    match matches!(request, OperatorRequest::Reseed { .. }) {
+        true => restraint::may_overrule(view)?,
+        false => restraint::log_is_current(view)?,
+    }
     if !matches!(
         request,
         OperatorRequest::Failover { fenced: true, .. }

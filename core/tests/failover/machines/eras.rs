@@ -20,6 +20,7 @@ pub fn enter_next_era(bench: &mut Bench) {
     bench.commit(Command::BeginEra {
         succeeds: Era(0),
         above: Era(0),
+        primaries: tenure_core::recovery::PrimariesKnownTo::Agents,
     });
     bench.commit(Command::TakeOver { era: Era(1) });
     bench.quorum();

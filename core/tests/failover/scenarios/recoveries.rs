@@ -149,6 +149,7 @@ fn a_restored_mode_proves_nothing_about_a_primary_that_is_away() {
     world.power_off(1);
     world.restore(backup);
     world.heal();
+    world.declare_gone(&[1]);
     world.run(Millis(5_000));
     let ask = world.failover(None, false, true);
     let blocker = world.answer(ask, Millis(9_000)).unwrap_err();

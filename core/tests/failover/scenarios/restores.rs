@@ -3,8 +3,7 @@
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Setup, World, service};
 use tenure_core::{
-    Command, Epoch, Era, Heartbeat, Millis, Mode, NodeId, PrimaryState, Problem, State,
-    controller::Blocker,
+    Epoch, Era, Heartbeat, Millis, Mode, NodeId, PrimaryState, State, controller::Blocker,
 };
 
 /// Moves the primary from n1 to n2. Returns the state from before.
@@ -25,7 +24,7 @@ fn recovers(mut world: World, era: Era) {
     assert_eq!((world.primary(), world.epoch()), (2, 2));
     seamless(&world);
     world.power_off(2);
-    world.run_until(Millis(5_000), |world| world.moved_to(era.floor()));
+    world.run_until(Millis(5_000), |world| world.moved_to(era.first_epoch().0));
     done(world);
 }
 
@@ -68,12 +67,69 @@ fn one_backup_can_be_restored_twice() {
 }
 
 #[test]
-fn an_old_leader_with_a_minority_of_the_agents_is_ignored() {
+fn a_restore_outbids_no_earlier_one_until_an_operator_says_so() {
+    let mut world = world(417);
+    let backup = backup_before_a_switchover(&mut world);
+    world.restore(backup.clone());
+    world.run_until(Millis(5_000), World::is_whole);
+    world.restore_above(backup, Era(0));
+    world.run(Millis(10_000));
+    assert!(world.state.awaits_agents() && world.state.era() == Era(1));
+    assert!(world.recover());
+    recovers(world, Era(2));
+}
+
+#[test]
+fn a_restore_waits_while_one_agent_hears_the_old_leader_whatever_the_operator_says() {
     let mut world = world(403);
     let backup = backup_before_a_switchover(&mut world);
     world.leave_ghost([2].into());
     world.restore(backup);
-    recovers(world, Era(1));
+    world.declare_gone(&[2]);
+    world.run(Millis(5_000));
+    assert!(world.state.awaits_agents());
+    let led = Vec::from_iter(world.recovery_needs().led_elsewhere);
+    assert_eq!(led, [crate::fixture::node_name("n2")]);
+}
+
+#[test]
+fn a_restore_takes_no_agent_from_a_leader_that_may_only_have_stalled() {
+    let mut world = world(419);
+    let backup = backup_before_a_switchover(&mut world);
+    world.leave_ghost([1, 2, 3].into());
+    world.restore(backup);
+    world.run(Millis(5_000));
+    world.ghost = None;
+    world.run(Millis(5_000));
+    let needs = world.recovery_needs();
+    assert_eq!(needs.led_elsewhere.len(), 3);
+    assert_eq!(needs.next_era(None), None, "not even on an operator's word");
+    world.run(tenure_core::recovery::STALL_MAX);
+    assert!(world.state.awaits_agents());
+    assert!(world.recover());
+    recovers(world, Era(2));
+}
+
+#[test]
+fn a_node_that_was_declared_gone_is_left_alone_until_an_operator_takes_it_back() {
+    let mut world = world(418);
+    let backup = backup_before_a_switchover(&mut world);
+    world.kill_agent(3);
+    world.restore(backup);
+    world.declare_gone(&[3]);
+    world.run_until(Millis(10_000), World::serves);
+    world.start_agent(3);
+    world.run(Millis(5_000));
+    let agent = world.node(3).agent.as_ref().expect("an agent");
+    assert_eq!(
+        agent.ballot(),
+        tenure_core::HighWaterMark::default().ballot()
+    );
+    assert!(!world.recovery_needs().returned.is_empty());
+    assert!(world.recover());
+    world.run_until(Millis(30_000), World::is_whole);
+    assert_eq!(world.state.era(), Era(1));
+    done(world);
 }
 
 #[test]
@@ -113,9 +169,18 @@ fn a_minority_of_the_agents_is_enough_only_by_an_operators_word() {
     (1..=2).for_each(|node| world.power_off(node));
     world.restore(backup);
     world.run(Millis(10_000));
-    assert!(world.state.awaits_agents());
     world.failover(None, true, true);
-    world.run_until(Millis(10_000), |world| world.epoch() == Era(1).floor());
+    world.run(Millis(5_000));
+    assert!(
+        world.state.awaits_agents(),
+        "--fenced is no word about the cluster"
+    );
+    world.declare_gone(&[1, 2]);
+    world.run(Millis(5_000));
+    world.failover(None, true, true);
+    world.run_until(Millis(10_000), |world| {
+        world.epoch() == Era(1).first_epoch().0
+    });
 }
 
 #[test]
@@ -125,15 +190,16 @@ fn an_agent_that_starts_only_after_the_operators_word_is_accepted() {
     (1..=2).for_each(|node| world.power_off(node));
     world.kill_agent(3);
     world.restore(backup);
-    let _ = world.commit(Command::ConfirmRecovery {
-        era: Era(1),
-        after: None,
-    });
+    world.declare_gone(&[1, 2, 3]);
     world.run_until(Millis(10_000), |world| !world.state.awaits_agents());
     world.start_agent(3);
+    world.run(Millis(2_000));
+    assert!(world.recover());
     world.run(Millis(10_000));
     world.failover(None, true, true);
-    world.run_until(Millis(10_000), |world| world.epoch() == Era(1).floor());
+    world.run_until(Millis(10_000), |world| {
+        world.epoch() == Era(1).first_epoch().0
+    });
 }
 
 fn claim_a_later_era(beat: &mut Heartbeat) {
@@ -178,7 +244,7 @@ fn a_replica_that_lies_delays_the_roll_call_but_cannot_become_primary() {
     world.run(Millis(5_000));
     let node = crate::fixture::node_name("n3");
     assert_eq!(world.blocked(), Some(Blocker::ClaimUnproven { node }));
-    world.failover(None, false, true);
+    world.node_mut(3).lie = None;
     world.run(Millis(1_000));
     assert_eq!((world.primary(), world.epoch()), (2, 2));
     seamless(&world);
@@ -193,7 +259,7 @@ fn an_epoch_without_a_signature_stops_no_failover() {
 }
 
 #[test]
-fn servers_that_went_back_to_snapshots_notice_it_and_recover() {
+fn servers_that_went_back_to_snapshots_notice_it_and_wait_for_an_operator() {
     for elections in [0, 10] {
         let mut world = world(404);
         let term = world.term;
@@ -202,19 +268,10 @@ fn servers_that_went_back_to_snapshots_notice_it_and_recover() {
         world.run(Millis(2_000));
         let snapshot = backup_before_a_switchover(&mut world);
         world.set_servers_back(snapshot, term);
-        let warns = |world: &World| {
-            world
-                .state
-                .findings()
-                .iter()
-                .any(|finding| finding.what == Problem::RecoveredByItself(Era(1)))
-        };
-        world.run_until(Millis(5_000), warns);
-        let _ = world.commit(Command::ConfirmRecovery {
-            era: Era(1),
-            after: None,
-        });
-        assert!(!warns(&world));
+        world.run(Millis(10_000));
+        assert_eq!(world.state.era(), Era(0));
+        assert!(!world.recovery_needs().knowing.is_empty());
+        assert!(world.recover());
         recovers(world, Era(1));
     }
 }
@@ -231,6 +288,8 @@ fn a_missing_answer_is_a_blocker_under_every_policy() {
             panic!("{}", world.describe())
         };
         assert_eq!(missing, [crate::fixture::node_name("n2")]);
+        world.declare_gone(&[2]);
+        world.run_until(Millis(1_000), |world| world.assignment().primary.is_some());
         let ask = world.failover(None, loss != Mode::STRICT, true);
         let mut moved = world.answer(ask, Millis(10_000));
         if loss == Mode::STRICT {
@@ -243,8 +302,10 @@ fn a_missing_answer_is_a_blocker_under_every_policy() {
             moved = world.answer(ask, Millis(10_000));
         }
         let moved = moved.expect("it is vouched for");
-        assert_eq!(moved.epoch, Epoch(Era(1).floor()));
-        world.run_until(Millis(10_000), |world| world.moved_to(Era(1).floor()));
+        assert_eq!(moved.epoch, Era(1).first_epoch());
+        world.run_until(Millis(10_000), |world| {
+            world.moved_to(Era(1).first_epoch().0)
+        });
         done(world);
     }
 }
@@ -263,7 +324,7 @@ fn nodes_remember_their_primary_across_a_reboot() {
     (1..=3).for_each(|node| world.power_on(node).expect("it joins"));
     world.run_until(Millis(20_000), World::serves);
     assert_ne!(world.primary(), 1, "the empty store");
-    assert_eq!(world.epoch(), Era(1).floor());
+    assert_eq!(world.epoch(), Era(1).first_epoch().0);
 }
 
 /// Only the nodes can tell the servers of the later era, so they must not wait for an incarnation

@@ -368,7 +368,16 @@ pub(super) fn commands() -> Vec<Command> {
         Command::RaiseFeatureLevel { from: 1, to: 2 },
         Command::ConfirmRecovery {
             era: tenure_core::Era(1),
-            after: Some(tenure_core::Era(2)),
+            assurances: tenure_core::recovery::Assurances {
+                gone: ["db-2".parse().unwrap()].into(),
+                trusted: ["db-3".parse().unwrap()].into(),
+            },
+            back: ["db-4".parse().unwrap()].into(),
+        },
+        Command::BeginEra {
+            succeeds: tenure_core::Era(1),
+            above: tenure_core::Era(2),
+            primaries: tenure_core::recovery::PrimariesKnownTo::Log,
         },
         Command::Batch(vec![]),
     ];

@@ -346,6 +346,7 @@ fn self_tests() -> tenure_core::SelfTests {
             })
             .into(),
         proxies: vec![ProxyStatus {
+            is_cut_off: true,
             service,
             role: InstanceRole::Replica,
             listen: Note::truncated("/run/cache.sock"),

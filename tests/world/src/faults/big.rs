@@ -223,6 +223,11 @@ pub fn back_up_or_restore(world: &mut World) {
             world.leave_ghost(reaches);
         }
         let backup = world.dice.pick(world.backups.clone());
-        world.restore(backup.expect("there is one"));
+        // No agent may be there to tell the operator of an earlier restore.
+        let above = match world.dice.percent(30) {
+            true => tenure_core::Era(0),
+            false => world.state.era(),
+        };
+        world.restore_above(backup.expect("there is one"), above);
     }
 }

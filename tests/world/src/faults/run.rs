@@ -144,7 +144,7 @@ fn steps(world: &mut World, plan: &Plan, trace: &Trace, at: &mut u64) {
 fn comes_to_rest(world: &mut World) {
     let (within, before) = (heals_within(world), world.sight());
     let whole = world.comes(within, World::is_whole)
-        || (world.overrule_other_restore() && world.comes(within, World::is_whole));
+        || (world.recover() && world.comes(within, World::is_whole));
     world.outages.add(&world.outage_since(before));
     // Only a best survivor can lose writes in these modes, and then the loss number says so.
     let strict = world.is_strict() && world.assignment().loss.0 == 0;

@@ -38,8 +38,8 @@ impl World {
     pub(super) fn check_availability(&mut self, copy: &mut Self) {
         let within = copy.serves_within();
         let has_ended = |world: &World| world.works(0) != Some(false) || world.excuse().is_some();
-        let ends = copy.comes(within, has_ended)
-            || (copy.overrule_other_restore() && copy.comes(within, has_ended));
+        let ends =
+            copy.comes(within, has_ended) || (copy.recover() && copy.comes(within, has_ended));
         if !ends {
             let blocked = copy.blocked();
             copy.broken(&format!(

@@ -3,9 +3,10 @@
 use super::{Event, Place, World, elections::Voter};
 use std::{collections::BTreeSet, rc::Rc};
 use tenure_core::{
-    Command, Endpoint, Envelope, Era, Heartbeat, Member, NodeId, Note, Problem, Restore, ServerId,
+    Command, Endpoint, Envelope, Era, Heartbeat, Member, Millis, NodeId, Note, Restore, ServerId,
     State,
     controller::{Controller, ControllerInput, ControllerOutput},
+    recovery::RecoveryNeeds,
 };
 
 /// An old leader with a quorum of other old servers. Its log commits at once.
@@ -41,13 +42,21 @@ impl World {
         }
     }
 
-    /// An operator restores `state`, and two more servers join.
-    pub fn restore(&mut self, mut state: State) {
+    /// An operator restores `state` after the agents have told their era, and two more servers
+    /// join.
+    pub fn restore(&mut self, state: State) {
+        self.restore_above(state, self.state.era());
+    }
+
+    /// As [`Self::restore`], when the operator knows only of the eras up to `above`.
+    pub fn restore_above(&mut self, mut state: State, above: Era) {
         let restore = Restore {
             actor: Note::default(),
             stamp: self.wall(),
             lineage: tenure_core::recovery::Lineage(self.state.recovery().lineage.0 + 1),
             identities: tenure_core::RestoredIdentities::Keep,
+            above,
+            gone: BTreeSet::new(),
         };
         let at = |port| Endpoint::new(&format!("s1:{port}")).expect("a valid value");
         restore
@@ -80,36 +89,50 @@ impl World {
         }
     }
 
-    /// If agents follow another restore, an admin decides for these servers, as the finding says.
-    /// Returns whether that was needed. It must not be needed against a restore of the same era
-    /// that most agents ignore.
-    pub fn overrule_other_restore(&mut self) -> bool {
-        let era = self.state.era();
+    /// What the leader's findings about the nodes ask of an operator.
+    pub fn recovery_needs(&self) -> RecoveryNeeds {
         let findings = self.leader().and_then(|leader| {
             let (now, controller) = (self.server_clock(leader), &self.server(leader).controller);
             controller.node_findings(now, self.wall(), &self.state, &[])
         });
-        let others = findings.into_iter().flatten().filter_map(|finding| {
-            let Problem::FollowsOtherRestore(other) = finding.what else {
-                return None;
-            };
-            Some(other)
-        });
-        let others = Vec::from_iter(others);
-        let is_divided = 2 * others.len() >= self.node_ids().count();
-        let followed = others.into_iter().max();
-        let followed = followed.filter(|other| *other > era || is_divided);
-        // The agent of a node that has only joined a later restore gives the same advice in its
-        // log.
+        let mut needs = RecoveryNeeds::in_era(self.state.era());
+        for finding in findings.into_iter().flatten() {
+            needs.note(&finding.subject, &finding.what);
+        }
+        needs
+    }
+
+    /// An admin decides for these servers if the findings ask for that: she stops any others, and
+    /// runs `tenure recover`. Returns whether that was needed.
+    pub fn recover(&mut self) -> bool {
+        let has_rival = !self.recovery_needs().led_elsewhere.is_empty();
+        if has_rival {
+            self.ghost = None;
+            self.count("other cluster stopped");
+            self.run(Millis(tenure_core::recovery::STALL_MAX.0 + 2_000));
+        }
+        let needs = self.recovery_needs();
+        // The agent of a node that has only joined a later restore names that era in its log.
         let joined = self
             .node_ids()
             .map(|node| self.member(node).incarnation.era());
-        let after = followed.max(joined.filter(|other| *other > era).max());
-        if after.is_some() {
-            self.must(Command::ConfirmRecovery { era, after });
-            self.count("other restore overruled");
+        let claimed = joined.filter(|other| *other > needs.era).max();
+        let confirmation = needs.confirmation(BTreeSet::new());
+        let commands = Vec::from_iter(confirmation.into_iter().chain(needs.next_era(claimed)));
+        for command in &commands {
+            self.must(command.clone());
+            self.count("recovered by an operator");
         }
-        after.is_some()
+        has_rival || !commands.is_empty()
+    }
+
+    /// An admin says that the machines of these nodes are off.
+    pub fn declare_gone(&mut self, nodes: &[u64]) {
+        let names = nodes
+            .iter()
+            .map(|node| self.state.nodes()[&NodeId(*node)].name.clone());
+        let command = RecoveryNeeds::in_era(self.state.era()).confirmation(names.collect());
+        self.must(command.expect("some nodes"));
     }
 
     /// Each agent that the log does not know says so, as the client's registrar does.

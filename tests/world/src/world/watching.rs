@@ -81,6 +81,11 @@ impl World {
     }
 
     fn watch(&mut self, index: usize) {
+        // A restored server refuses watches until it has taken over. If it never does, the next
+        // restore may use the same revisions.
+        if self.state.awaits_agents() {
+            return;
+        }
         let watching = &mut self.watching;
         let watcher = &mut watching.watchers[index];
         // A server sends nothing while a cursor is ahead of its log.
