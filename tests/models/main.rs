@@ -1,8 +1,9 @@
-//! Two models of the failover protocol, under the names of `docs/concepts/protocol.md`. Stateright
+//! Three models of the protocol, under the names of `docs/concepts/protocol.md`. Stateright
 //! visits every state that they can reach within small bounds.
 //!
-//! [`members`] checks P2 to P5 without clocks, and [`leases`] checks P1. Both call the product for
-//! its decisions, and have their own steps for the stores, the messages and the leader's memory.
+//! [`members`] checks P2 to P5 without clocks, [`leases`] checks P1, and [`recovery`] the rules R2
+//! to R7. All call the product for its decisions, and have their own steps for the stores, the
+//! messages and the leader's memory.
 //!
 //! ```text
 //! cargo test --test models small -- --nocapture        # the small bounds
@@ -18,6 +19,7 @@
 mod leases;
 mod log;
 mod members;
+mod recovery;
 mod rules;
 mod search;
 mod set;
@@ -57,6 +59,50 @@ fn check_leases(bounds: [u8; 4]) {
     };
     let states = search::check(leases::Leases::new(bounds, Rules::ALL));
     println!("{states:>10} states within {bounds:?}");
+}
+
+fn check_recovery(restores: usize, promotions: u8) {
+    let bounds = recovery::Bounds {
+        restores,
+        promotions,
+        has_false_words: true,
+    };
+    let states = search::check(recovery::Recovery::new(bounds, Rules::ALL));
+    println!("{states:>10} states within {bounds:?}");
+}
+
+#[test]
+fn no_restore_displaces_a_living_cluster_within_small_bounds() {
+    check_recovery(1, 2);
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_restore_displaces_a_living_cluster_within_large_bounds() {
+    check_recovery(2, 2);
+}
+
+/// An operator in a partition restored, and said that the others were off.
+#[test]
+fn with_the_former_rules_a_false_word_stops_the_healthy_servers() {
+    let former = recovery::Recovery::former(recovery::Bounds {
+        restores: 1,
+        promotions: 2,
+        has_false_words: true,
+    });
+    let page = std::fs::read_to_string(PAGE).unwrap();
+    for property in [
+        recovery::STAYS_WITH_LEADER,
+        recovery::NOTHING_DESTROYED,
+        recovery::SERVERS_GO_ON,
+    ] {
+        let History { lines, .. } = search::shortest(&former, property).expect("a history");
+        println!("With the rules of 0.2, this breaks \"{property}\":\n{lines}");
+        assert!(
+            property != recovery::SERVERS_GO_ON || page.contains(&lines),
+            "{PAGE} lacks it"
+        );
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@
 //! product's function the input with which the rule has no effect.
 
 use crate::search::{History, shortest};
-use crate::{leases, members};
+use crate::{leases, members, recovery};
 use tenure_core::Mode;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +39,13 @@ pub enum Rule {
     LatePledgeIsVoid,
     AssumePledgeAtBoot,
     ConfirmOnceCovered,
+
+    StayWithLeader,
+    OneLogPerEra,
+    RememberOtherLeader,
+    AwaitEveryAgent,
+    LeaveGoneAlone,
+    StopOnlyUnfollowed,
 }
 
 /// The rules of the protocol, without one at most.
@@ -71,6 +78,7 @@ pub struct Case {
 enum Within {
     Members(members::Bounds),
     Leases(leases::Bounds),
+    Recovery(recovery::Bounds),
 }
 
 impl Case {
@@ -79,6 +87,9 @@ impl Case {
         let rules = Rules(Some(self.rule));
         match self.within {
             Within::Members(bounds) => shortest(&members::Members::new(bounds, rules), self.breaks),
+            Within::Recovery(bounds) => {
+                shortest(&recovery::Recovery::new(bounds, rules), self.breaks)
+            }
             Within::Leases(bounds) => shortest(&leases::Leases::new(bounds, rules), self.breaks),
         }
     }
@@ -96,6 +107,10 @@ pub fn cases() -> Vec<Case> {
     let time = |rule, (nodes, ticks, changes, events), says| {
         let bounds = leases::Bounds { nodes, ticks, changes, events };
         Case { rule, says, breaks: leases::P1, within: Within::Leases(bounds) }
+    };
+    let restore = |rule, (restores, promotions, has_false_words), breaks, says| {
+        let bounds = recovery::Bounds { restores, promotions, has_false_words };
+        Case { rule, says, breaks, within: Within::Recovery(bounds) }
     };
     let (strict, synchronous) = (Mode::STRICT, Mode::SYNCHRONOUS);
     vec![
@@ -129,5 +144,12 @@ pub fn cases() -> Vec<Case> {
         time(LatePledgeIsVoid, (3, 3, 0, 1), "A pledge is void once the right to write has ended."),
         time(AssumePledgeAtBoot, (2, 3, 0, 1), "A node that has booted assumes that it had pledged."),
         time(ConfirmOnceCovered, (2, 3, 2, 0), "`confirm` waits until a lease covers earlier pledges."),
+        // (restores, promotions, false words)
+        restore(StayWithLeader, (1, 0, false), recovery::STAYS_WITH_LEADER, "R2: an agent leaves no leader that it hears."),
+        restore(OneLogPerEra, (2, 2, false), recovery::EPOCHS_GROW, "R2: an agent follows one log in each era."),
+        restore(RememberOtherLeader, (1, 0, false), recovery::STAYS_WITH_LEADER, "R3: an agent that was known to hear another leader is not asked."),
+        restore(AwaitEveryAgent, (1, 1, false), recovery::ONE_PRIMARY, "R4: the roll call waits for every node that is not gone."),
+        restore(LeaveGoneAlone, (1, 2, true), recovery::NOTHING_DESTROYED, "R5: a node that is declared gone gets no grant."),
+        restore(StopOnlyUnfollowed, (1, 0, false), recovery::SERVERS_GO_ON, "R7: a server goes on while an agent follows it."),
     ]
 }

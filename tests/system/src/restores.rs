@@ -3,14 +3,17 @@
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
 
-use tenure_core::{Note, Revision};
+use tenure_client::{Client, Options};
+use tenure_core::{Era, Note, Revision, recovery::RecoveryNeeds};
 use tenure_server::{Backup, KeySource, RestorePlan, ServerConfig};
 
 use crate::disks;
 
-/// Part of the only refusal that an operator must expect.
-const NOT_NEEDED: &str = "still has a quorum";
+/// Parts of the only refusals that an operator must expect.
+const NOT_NEEDED: [&str; 2] = ["still has a quorum", "still hears a leader"];
 
 /// Where a restored state comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +35,9 @@ pub struct Order {
     pub oldest: Revision,
     /// For each attempt that is still to be killed, the number of steps that it completes.
     pub kills: Vec<u64>,
+    /// Whether the operator says that the nodes which do not answer are off. That is never true
+    /// here.
+    pub declares_silent_gone: bool,
 }
 
 /// The restores of one host. An order outlives a crash of the host.
@@ -71,15 +77,18 @@ impl Restores {
             };
             let backup = self.read(&mut order, config).await?;
             let keys = KeySource::default();
-            let plan = match RestorePlan::plan(config.clone(), backup, &keys, Note::default()).await
-            {
-                Ok(plan) => plan,
-                Err(why) if why.to_string().contains(NOT_NEEDED) => {
-                    self.order.borrow_mut().take_if(|_| !self.is_interrupted());
-                    return Ok(());
-                }
-                Err(why) => return Err(why),
-            };
+            let mut plan =
+                match RestorePlan::plan(config.clone(), backup, &keys, Note::default()).await {
+                    Ok(plan) => plan,
+                    Err(why) if NOT_NEEDED.iter().any(|part| why.to_string().contains(part)) => {
+                        self.order.borrow_mut().take_if(|_| !self.is_interrupted());
+                        return Ok(());
+                    }
+                    Err(why) => return Err(why),
+                };
+            if order.declares_silent_gone {
+                plan.declare_gone(plan.survey.silent())?;
+            }
             let kill = order.kills.pop();
             self.order.replace(Some(order));
             self.is_interrupted.set(true);
@@ -111,5 +120,36 @@ impl Restores {
             order.source = Source::File;
         }
         Backup::read(&order.file)
+    }
+}
+
+/// Does on the servers of `apis` what `tenure recover` does, whenever their findings ask for it.
+pub async fn recover(apis: Rc<RefCell<Vec<String>>>) -> turmoil::Result {
+    let apis = apis.borrow().clone();
+    if apis.is_empty() {
+        return std::future::pending().await;
+    }
+    let client = Client::new(apis, Options::default())?;
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let Ok(status) = client.ops().status().await else {
+            continue;
+        };
+        let mut needs = RecoveryNeeds::in_era(Revision(status.revision).era());
+        for finding in &status.findings {
+            needs.note(&finding.subject.reason, &finding.what.reason);
+        }
+        // An agent that has joined a later restore names its era only in a sentence.
+        let claimed = status.findings.iter().filter_map(|finding| {
+            let (_, rest) = finding
+                .what
+                .sentence
+                .split_once("joined the servers of another restore")?;
+            let (_, era) = rest.split_once("--after-era ")?;
+            era.split('`').next()?.parse().ok().map(Era)
+        });
+        if let Some(command) = needs.next_era(claimed.max()) {
+            let _asked_for_again = client.admin().execute(command).await;
+        }
     }
 }

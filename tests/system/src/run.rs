@@ -104,6 +104,8 @@ pub struct Run<'a> {
     liars: Rc<Liars>,
     /// The server of the drills. It is no part of the cluster, so it may run on or stop.
     drill: Probe,
+    /// The servers on which an operator ends a recovery. Empty until the faults have ended.
+    chosen: Rc<RefCell<Vec<String>>>,
     /// Which hosts do not run.
     down: Vec<bool>,
     dice: Dice,
@@ -177,6 +179,7 @@ impl<'a> Run<'a> {
             backups: Rc::default(),
             liars: Rc::default(),
             drill: Probe::default(),
+            chosen: Rc::default(),
             down: vec![false; USUAL_HOSTS],
             dice: Dice::new(dice.number()),
             tally: Tally::default(),
@@ -396,9 +399,20 @@ impl<'a> Run<'a> {
     /// Waits until exactly one cluster is left, and has a leader. Any of the logs may be the one
     /// that survives.
     fn settle_servers(&mut self) -> Result<(), Failure> {
-        self.until("one cluster", SETTLE_WITHIN, |run| {
-            servers::are_one_cluster(&run.probes)
-        })?;
+        let is_one = |run: &Self| servers::are_one_cluster(&run.probes);
+        let mut settled = self.until("one cluster", SETTLE_WITHIN, is_one);
+        // Only a restore of a real server may need an operator.
+        if self.restores() > 0 {
+            if settled
+                .as_ref()
+                .is_err_and(|why| why.contains("clusters run"))
+            {
+                self.give_up_other_clusters();
+                settled = is_one(self);
+            }
+            self.begin_to_recover();
+        }
+        settled?;
         self.until("in agreement on a leader", HEAL_WITHIN, Self::has_leader)
     }
 

@@ -134,6 +134,11 @@ impl Probe {
         self.life.take();
     }
 
+    /// An operator has stopped the server for good.
+    pub fn give_up(&self) {
+        self.life.replace(Life::Out(None));
+    }
+
     /// Why the server is out. Only the first call after it has stopped returns the reason.
     pub fn take_last_words(&self) -> Option<String> {
         match &mut *self.life.borrow_mut() {

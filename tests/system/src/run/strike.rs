@@ -14,8 +14,12 @@ use crate::{backups, faults, kernel, liars, links};
 
 /// The most eras that one restore explains.
 const ERAS_PER_RESTORE: u64 = 3;
-/// How long an attempt to restore may wait for servers that do not answer.
-const ATTEMPT: Duration = Duration::from_millis(1_100);
+/// How long an attempt to restore may wait for servers and nodes that do not answer.
+const ATTEMPT: Duration = Duration::from_millis(2_100);
+/// How long a restored server that expects no agent listens for them.
+const TAKES_OVER: Duration = Duration::from_secs(4);
+/// The host of the operator who ends a recovery.
+const RECOVERER: &str = "recoverer";
 /// How long the liars get to join and to connect.
 const JOINING: Duration = Duration::from_secs(2);
 /// How long a server that restarts after a drill hears of no agent.
@@ -33,6 +37,9 @@ impl Run<'_> {
         let (liars, probes) = (self.liars.clone(), self.probes.clone());
         self.sim
             .host(LIARS, move || liars::lie(liars.clone(), probes.clone()));
+        let apis = self.chosen.clone();
+        self.sim
+            .host(RECOVERER, move || crate::restores::recover(apis.clone()));
         let config = servers::config(DRILL, &self.place.unrecorded().join(host(DRILL)), keeping);
         let probe = self.drill.clone();
         self.sim.host(host(DRILL), move || {
@@ -78,7 +85,9 @@ impl Run<'_> {
                 self.sim.bounce(LIARS);
             }
             Disaster::Restore(restores) => self.restore(restores, until)?,
-            Disaster::Drill { restarted } => self.begin_drill(*restarted, until + ATTEMPT)?,
+            Disaster::Drill { restarted } => {
+                self.begin_drill(*restarted, until + ATTEMPT + TAKES_OVER)?
+            }
             Disaster::Backup { server, disk } => self.back_up_in_trouble(*server, *disk)?,
         }
         Ok(())
@@ -97,6 +106,7 @@ impl Run<'_> {
             file: file.ok_or("the first backup is older than the state of its server")?,
             oldest: backups.set_up,
             kills: Vec::new(),
+            declares_silent_gone: false,
         })
     }
 
@@ -127,7 +137,10 @@ impl Run<'_> {
     fn begin_drill(&mut self, restarted: Option<usize>, until: Duration) -> Result<(), Failure> {
         let links = self.all_of(self.links.index(&host(DRILL)), links::State::Lost);
         self.cut(links, until)?;
-        let order = self.order_for(DRILL)?;
+        let order = Order {
+            declares_silent_gone: true,
+            ..self.order_for(DRILL)?
+        };
         self.drill.restores.order(order);
         self.drill.clear();
         self.sim.bounce(host(DRILL));
@@ -198,6 +211,35 @@ impl Run<'_> {
             self.sim.crash(host);
         }
         Ok(())
+    }
+
+    /// Stops the servers of all logs but one, as the finding `two-clusters` asks. The latest era
+    /// with a leader stays.
+    pub(super) fn give_up_other_clusters(&mut self) {
+        let rank = |server: &usize| {
+            let probe = &self.probes[*server];
+            let leads = probe.group().is_some_and(|group| group.leader.is_some());
+            (
+                leads,
+                probe.read(|state| (!state.awaits_agents(), state.era())),
+            )
+        };
+        let lineage = |server: usize| self.probes[server].read(|state| state.recovery().lineage);
+        let chosen = (0..SERVERS).max_by_key(rank).and_then(lineage);
+        let others = (0..SERVERS)
+            .filter(|server| lineage(*server).is_some_and(|other| Some(other) != chosen));
+        for server in Vec::from_iter(others) {
+            self.say(&format!("the operator stops {}", host(server)));
+            self.probes[server].give_up();
+            self.sim.crash(host(server));
+        }
+    }
+
+    /// From now on an operator runs `tenure recover` whenever the status asks for it.
+    pub(super) fn begin_to_recover(&mut self) {
+        let running = (0..SERVERS).filter(|server| self.probes[*server].runs());
+        self.chosen.replace(running.map(servers::api).collect());
+        self.sim.bounce(RECOVERER);
     }
 
     /// Checks that the restores explain the era of each server.
