@@ -3,6 +3,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
@@ -28,6 +29,7 @@ mod leadership;
 mod level;
 mod membership;
 mod own;
+pub(crate) mod purge;
 mod read;
 mod relocation;
 pub(crate) mod sharing;
@@ -57,6 +59,7 @@ pub(crate) struct Inner {
     raft: Raft,
     reader: StateReader,
     meters: Arc<Meters>,
+    is_disowned: AtomicBool,
     space: space::Space,
     links: Arc<Links>,
     /// Consensus has its own runtime, so that load on the API cannot delay it.
@@ -95,6 +98,7 @@ impl Consensus {
                 reader,
                 space: space::Space::new(meters.log().clone()),
                 meters,
+                is_disowned: AtomicBool::new(false),
                 links,
                 runtime,
                 proposals: Arc::new(Semaphore::new(PROPOSALS_MAX)),
@@ -303,6 +307,15 @@ impl Consensus {
             Some(access) => GrantKey::Secure(access.clone()),
             None => GrantKey::Open(ClusterSecret::of_open_cluster(self.cluster())),
         }
+    }
+
+    /// Whether the agents follow another log, so that no client should rely on this one.
+    pub(crate) fn is_disowned(&self) -> bool {
+        self.0.is_disowned.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_disowned(&self, is_disowned: bool) {
+        self.0.is_disowned.store(is_disowned, Ordering::Relaxed);
     }
 
     pub(crate) fn meters(&self) -> &Arc<Meters> {

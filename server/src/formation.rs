@@ -58,7 +58,7 @@ pub(crate) async fn form_once(
                 "server {own} has lost its Raft log. The file {} shows that it belonged to a cluster, so it \
                  will not create a second one. Put its data directory back. If that is lost, run `tenure raft \
                  remove {own}` against the remaining servers, and join again with an empty directory. If no \
-                 other server is left, run `tenure restore` (see docs/guides/disaster-recovery.md)",
+                 other server is left, run `tenure recover` (see docs/guides/disaster-recovery.md)",
                 mark.display()
             )),
             Ok(true) | Err(_) => Ok(()),

@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tenure_core::controller::ControllerInput;
-use tenure_core::recovery::Census;
-use tenure_core::{Heartbeat, Member, ServerId};
+use tenure_core::recovery::{Allegiance, Census};
+use tenure_core::{Heartbeat, Member, NodeId, ServerId};
 use tenure_proto::v1;
 
 mod disks;
@@ -44,6 +44,8 @@ pub(crate) enum Source {
     Ended(Member),
     /// Another process asked for a member's session and was refused.
     Duplicate(Member),
+    /// An agent's answer to this server's call.
+    Answer(NodeId),
     /// A server's relay is up, and nothing that the server heard is missing.
     RelayAlive(ServerId),
 }
@@ -97,6 +99,15 @@ impl HeartbeatHub {
         {
             self.sessions.passed_on(member, session, sequence);
         }
+    }
+
+    /// Takes what an agent of another lineage has answered to this server's call.
+    pub(crate) fn answered(&self, node: NodeId, allegiance: Allegiance) {
+        self.census
+            .lock()
+            .hear_answer(crate::clock::now(), node, allegiance);
+        let input = ControllerInput::Answered { node, allegiance };
+        self.heard.insert(Source::Answer(node), input);
     }
 
     /// Notes that a session with this server has ended.

@@ -33,9 +33,11 @@ pub use config::{ServerConfig, ServerConfigError};
 pub use consensus::{Consensus, GroupStatus, PeerStatus, ServerRole};
 pub use error::{MembershipError, Peer, ProposeError, ReadError};
 pub use process::{Running, Server, StartError};
+pub use recovery::survey::{NodeAnswer, Survey};
 pub use recovery::{Authenticity, KeySource, RestorePlan, sealing::authenticate_backup};
+pub use recovery::{call::CallError, quorum::ServerAnswer};
 pub use tenure_host::secret::passphrase;
-pub use tenure_storage::{Backup, Label, NewBackup};
+pub use tenure_storage::{Backup, Label, NewBackup, set_aside};
 
 /// Tries to open and read the state's image in `directory`. A damaged image may crash the process,
 /// so run this in a separate one: see [`ServerConfig::with_probe`].

@@ -1,9 +1,11 @@
 //! Makes a stopped server the only one of its cluster, with a state from a backup, a data directory
 //! or a topology.
 
+pub(crate) mod call;
 mod drill;
-pub(crate) mod neighbours;
+pub(crate) mod quorum;
 pub(crate) mod sealing;
+pub(crate) mod survey;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -11,23 +13,40 @@ use std::path::{Path, PathBuf};
 
 use tenure_core::access::Fingerprint;
 use tenure_core::recovery::Lineage;
-use tenure_core::{Endpoint, Note, Restore, RestoredIdentities, ServerStatus, State, Topology};
+use tenure_core::{
+    Endpoint, Era, NodeName, Note, Restore, RestoredIdentities, ServerStatus, State, Topology,
+};
 use tenure_host::secret;
 use tenure_identity::PrivateKey;
 use tenure_storage::{Backup, DirectoryOwner, Label, types::ServerAddr};
 
 use crate::config::Address;
 use crate::{ServerConfig, clock};
+use quorum::ServerAnswer;
+use survey::{NodeAnswer, Survey, Surveyor};
 
 /// Where the keys of the CAs come from, if the server's directory lacks them.
 #[derive(Debug, Clone, Default)]
 pub struct KeySource {
     /// Authenticates the backup, and decrypts the keys in it.
     pub passphrase: Option<String>,
-    /// The file of keys in the data directory that is restored, or in that of another server.
-    pub file: Option<PathBuf>,
+    /// The keys in the data directory that is restored, or in that of another server.
+    pub at_hand: Option<Vec<PrivateKey>>,
     /// Whether to begin a new CA instead. Every node and user must then join again.
     pub is_new: bool,
+}
+
+impl KeySource {
+    /// Reads a file of keys for [`Self::at_hand`]. None if there is no such file.
+    ///
+    /// # Errors
+    /// The file cannot be read, or holds something else.
+    pub fn read(file: &std::path::Path) -> io::Result<Option<Vec<PrivateKey>>> {
+        match file.exists() {
+            true => PrivateKey::all_in(&secret::read(file)?).map(Some),
+            false => Ok(None),
+        }
+    }
 }
 
 /// Whether the source of a restore can have been forged.
@@ -46,8 +65,10 @@ pub enum Authenticity {
 pub struct RestorePlan {
     /// The state with which the server will start.
     pub state: State,
-    /// The API addresses of the earlier servers. Agents know only these.
-    pub old_servers: BTreeSet<String>,
+    /// The state from which it was made.
+    pub source: State,
+    /// What the earlier servers and the agents have answered.
+    pub survey: Survey,
     /// Where the earlier content of the data directory will be.
     pub aside: PathBuf,
     /// Whether the source can have been forged.
@@ -59,6 +80,7 @@ pub struct RestorePlan {
     keys: Vec<PrivateKey>,
     config: ServerConfig,
     address: ServerAddr,
+    restore: Restore,
 }
 
 impl RestorePlan {
@@ -86,8 +108,7 @@ impl RestorePlan {
     /// interrupted.
     ///
     /// # Errors
-    /// The backup is forged or of another cluster, a key is missing, or an old server still has a
-    /// quorum.
+    /// The backup is forged or of another cluster, a key is missing, or the cluster is alive.
     pub async fn plan(
         config: ServerConfig,
         mut backup: Backup,
@@ -98,13 +119,13 @@ impl RestorePlan {
         tenure_storage::finish_restore(&config.data_dir)?;
         let own_keys = own_keys(&config)?;
         let (found, authenticity) = authenticate(&mut backup, keys, &own_keys)?;
-        let mut state = backup.state;
-        let trusted = trusted_cas(&state);
-        let old_servers = old_servers(&config, &state);
+        let source = backup.state;
+        let trusted = trusted_cas(&source);
         let own_cas: Vec<Fingerprint> = own_keys.iter().map(fingerprint).collect();
-        if !config.is_isolated {
-            check_none_leads(&old_servers, &state, own_cas.last()).await?;
-        }
+        let survey = match config.is_isolated {
+            true => Survey::default(),
+            false => survey(&config, &source, &own_keys, &found).await?,
+        };
 
         let was_open = trusted.is_empty();
         let has_trusted_key = own_cas.iter().any(|ca| trusted.contains(ca));
@@ -127,21 +148,40 @@ impl RestorePlan {
             raft: advertised(&config.raft),
             api: advertised(&config.api),
         };
-        let raft = Endpoint::new(&address.raft).map_err(io::Error::other)?;
-        let api = Endpoint::new(&address.api).map_err(io::Error::other)?;
-        restore(actor, identities)?
-            .apply(&mut state, config.server, raft, api)
-            .map_err(io::Error::other)?;
-        Ok(Self {
-            state,
-            old_servers,
+        let mut plan = Self {
+            state: State::default(),
+            source,
+            restore: Restore {
+                above: survey.latest_era,
+                ..restore(actor, identities)?
+            },
+            survey,
             aside: tenure_storage::restore_keeps_in(&config.data_dir),
             authenticity,
             reverts_ca,
             keys: new_keys,
             config,
             address,
-        })
+        };
+        plan.declare_gone(BTreeSet::new())?;
+        Ok(plan)
+    }
+
+    /// Records the operator's word that the machines of these nodes are off, so that the restored
+    /// server does not wait for them.
+    ///
+    /// # Errors
+    /// There are too many of them, or no era is left.
+    pub fn declare_gone(&mut self, gone: BTreeSet<NodeName>) -> io::Result<()> {
+        self.restore.gone = gone;
+        let raft = Endpoint::new(&self.address.raft).map_err(io::Error::other)?;
+        let api = Endpoint::new(&self.address.api).map_err(io::Error::other)?;
+        let mut state = self.source.clone();
+        self.restore
+            .apply(&mut state, self.config.server, raft, api)
+            .map_err(io::Error::other)?;
+        self.state = state;
+        Ok(())
     }
 
     /// The address at which clients will reach the server.
@@ -231,10 +271,15 @@ enum RestoreRefusal {
     )]
     KeyMissing,
     #[error(
-        "the server at {server} still has a quorum, so the cluster needs no restore. Replace the failed server \
-         instead (see docs/guides/disaster-recovery.md). To go back to an older state, stop all servers first"
+        "the server at {server} still has a quorum, so the cluster needs no restore. To go on with a recovery, run \
+         `tenure recover` there without a file. To go back to an older state, stop all servers first"
     )]
     StillHasQuorum { server: String },
+    #[error(
+        "the agent of {node} still hears a leader, so the cluster is alive, and this machine is cut off from its \
+         servers. Repair the network, and run `tenure status` on {node} meanwhile"
+    )]
+    StillLed { node: NodeName },
 }
 
 impl From<RestoreRefusal> for io::Error {
@@ -293,6 +338,8 @@ fn restore(actor: Note, identities: RestoredIdentities) -> io::Result<Restore> {
         stamp: clock::wall(),
         lineage: Lineage(random()?.max(1)),
         identities,
+        above: Era(0),
+        gone: BTreeSet::new(),
     })
 }
 
@@ -313,11 +360,7 @@ fn own_keys(config: &ServerConfig) -> io::Result<Vec<PrivateKey>> {
     {
         return PrivateKey::all_in(&secret::read(file)?);
     }
-    let file = config.ca_keys_file();
-    if !file.exists() {
-        return Ok(Vec::new());
-    }
-    PrivateKey::all_in(&secret::read(&file)?)
+    Ok(KeySource::read(&config.ca_keys_file())?.unwrap_or_default())
 }
 
 /// Proves a backup by the passphrase, or else by the keys at hand, and decrypts its tables. Returns
@@ -327,10 +370,7 @@ fn authenticate(
     source: &KeySource,
     own_keys: &[PrivateKey],
 ) -> io::Result<(Vec<PrivateKey>, Authenticity)> {
-    let at_hand = match source.file.as_ref().filter(|file| file.exists()) {
-        Some(file) => PrivateKey::all_in(&secret::read(file)?)?,
-        None => own_keys.to_vec(),
-    };
+    let at_hand = source.at_hand.as_deref().unwrap_or(own_keys).to_vec();
     if backup.digest.is_none() {
         if source.passphrase.is_some() {
             return Err(RestoreRefusal::NotABackup.into());
@@ -365,21 +405,39 @@ fn only_trusted(
     Ok(keys)
 }
 
-/// Refuses if one of the old servers still has a quorum. They may have moved on to the CA `newest`
-/// since the backup.
-async fn check_none_leads(
-    servers: &BTreeSet<String>,
+/// Asks the machines of `state`, and refuses if an answer shows that their cluster is alive.
+async fn survey(
+    config: &ServerConfig,
     state: &State,
-    newest: Option<&Fingerprint>,
-) -> Result<(), RestoreRefusal> {
-    let mut securities = neighbours::securities(state);
-    securities.extend(newest.and_then(neighbours::pinned));
-    match neighbours::with_quorum(servers, &securities)
-        .await
-        .into_iter()
-        .next()
-    {
-        Some(ready) => Err(RestoreRefusal::StillHasQuorum { server: ready.api }),
-        None => Ok(()),
+    own_keys: &[PrivateKey],
+    found: &[PrivateKey],
+) -> io::Result<Survey> {
+    let mut securities = quorum::securities(state);
+    // The servers may have moved on to this CA since the backup.
+    securities.extend(
+        own_keys
+            .last()
+            .and_then(|key| quorum::pinned(&fingerprint(key))),
+    );
+    let key_of = |ca: &Fingerprint| {
+        found
+            .iter()
+            .chain(own_keys)
+            .find(|key| fingerprint(key) == *ca)
+    };
+    let keys = Vec::from_iter(trusted_cas(state).iter().filter_map(key_of).cloned());
+    let surveyor = Surveyor::new(&config.cluster, state, &keys)?;
+    let servers = old_servers(config, state);
+    let survey = Survey::take(state, &servers, &securities, surveyor.as_ref()).await;
+    let mut servers = survey.servers.iter();
+    if let Some((server, _)) = servers.find(|(_, answer)| **answer == ServerAnswer::Quorum) {
+        let server = server.clone();
+        return Err(RestoreRefusal::StillHasQuorum { server }.into());
     }
+    let mut nodes = survey.nodes.iter();
+    if let Some((node, _)) = nodes.find(|(_, answer)| **answer == NodeAnswer::Led) {
+        let node = node.clone();
+        return Err(RestoreRefusal::StillLed { node }.into());
+    }
+    Ok(survey)
 }

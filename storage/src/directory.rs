@@ -233,6 +233,10 @@ fn check_unused(path: &Path) -> Result<(), OpenError> {
             name if name == IDENTITY.new => true,
             // `tenure init` and `tenure join` put the server's keys there before its first start.
             KEYS | KEY_MARK => true,
+            // The directory may be the root of a disk of its own.
+            "lost+found" => true,
+            // `tenure join --again` has set an earlier server aside.
+            name if name.starts_with(replacement::KEPT) => true,
             LOG => is_unused_log(&path.join(&name))?,
             IMAGE => names_in(&path.join(&name))?.is_empty(),
             _ => false,
@@ -291,6 +295,14 @@ mod tests {
                 (name, bytes)
             })
             .collect()
+    }
+
+    #[test]
+    fn the_root_of_a_fresh_disk_is_accepted() {
+        let temp = tempfile::tempdir().expect("temp");
+        fs::create_dir(temp.path().join("lost+found")).expect("created");
+        DataDirectory::open(temp.path(), mine()).expect("open");
+        assert!(temp.path().join("lost+found").is_dir());
     }
 
     #[test]

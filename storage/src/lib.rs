@@ -47,7 +47,7 @@ mod wal;
 pub mod work;
 
 pub use backup::{Backup, BackupDigest, Label, NewBackup};
-pub use directory::replacement::restore_keeps_in;
+pub use directory::replacement::{restore_keeps_in, set_aside};
 pub use directory::{
     DataDirectory, DirectoryHistory, DirectoryOwner, KEY_MARK, OUT_MARK, Reached, Seen,
     accept_directory,

@@ -97,6 +97,12 @@ impl v1::access_server::Access for Service {
             .map(Response::new)
     }
 
+    async fn key_proxy(&self, request: Request<v1::KeyProxyRequest>) -> Reply<v1::Issued> {
+        self.add_proxy_key(Caller::of(&request), request.into_inner())
+            .await
+            .map(Response::new)
+    }
+
     async fn standing(&self, request: Request<v1::StandingRequest>) -> Reply<v1::StandingResponse> {
         self.standing_of(Caller::of(&request))
             .await

@@ -92,6 +92,9 @@ impl Authorizer {
         let Some(who) = caller.presented() else {
             return Err(refuse(Subject::Caller, Denied::Anonymous));
         };
+        if self.consensus.is_disowned() && !self.belongs_here(who) {
+            return Err(refusal::disowned());
+        }
         let mut decision = self.judge(caller, who, ask);
         if decision.as_ref().is_err_and(is_unknown) && self.may_be_behind(who) {
             let caught_up = Box::pin(timeout(CATCH_UP_WITHIN, self.reads.read(None, |_| ()))).await;
@@ -140,6 +143,18 @@ impl Authorizer {
                 .read(|state| state.subject(&who.principal)),
             why,
         ))
+    }
+
+    /// Whether a caller has business with this log although the agents follow another. People and
+    /// programs list the servers of both, and must get their answers from the other.
+    fn belongs_here(&self, who: &Presented) -> bool {
+        self.consensus.reader().read(|state| match &who.principal {
+            Principal::Server(_) => state
+                .identify(&who.principal, &who.key, clock::wall())
+                .is_ok(),
+            Principal::Node(node) => !state.is_declared_gone(*node),
+            Principal::User(_) => false,
+        })
     }
 
     fn judge(&self, caller: &Caller, who: &Presented, ask: Option<Ask<'_>>) -> Result<(), Denied> {

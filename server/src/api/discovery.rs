@@ -5,10 +5,11 @@ use super::portion::fill;
 use super::read::Reads;
 use super::{parse, refusal, watch};
 use crate::Reply;
+use crate::caller::Caller;
 use crate::consensus::Consensus;
 use futures::{Stream, stream};
 use std::{pin::Pin, sync::Arc};
-use tenure_core::{Record, ServiceName, State};
+use tenure_core::{Record, ServiceName, State, access::Principal};
 use tenure_proto::{parse_filter, v1};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
@@ -47,6 +48,13 @@ fn resolve(state: &State, name: &ServiceName) -> Option<v1::ResolveResponse> {
             .collect(),
         nodes: nodes.map(|node| node.as_ref().into()).collect(),
     })
+}
+
+/// R5: the agent of such a node may follow a living cluster, and its proxies must stay with it.
+fn is_proxy_of_gone_node(state: &State, who: &Principal) -> bool {
+    let gone = state.recovery().assurances.gone.iter();
+    gone.filter_map(|name| state.find_node(&name.into()))
+        .any(|node| *who == Principal::proxy_of(node.id))
 }
 
 #[tonic::async_trait]
@@ -121,6 +129,7 @@ impl v1::discovery_server::Discovery for Service {
     type WatchStream = Answers<v1::WatchResponse>;
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Reply<Self::WatchStream> {
+        let caller = Caller::of(&request);
         let request = request.into_inner();
         let filter = parse_filter(&request.kinds, &request.services).map_err(refusal::invalid)?;
         // A watch never goes back. So a client of a mere copy could not return to the living
@@ -131,6 +140,17 @@ impl v1::discovery_server::Discovery for Service {
             .read(tenure_core::State::awaits_agents)
         {
             return Err(refusal::awaits_agents());
+        }
+        if self.consensus.is_disowned() {
+            return Err(refusal::disowned());
+        }
+        if let Some(who) = caller.presented()
+            && self
+                .consensus
+                .reader()
+                .read(|state| is_proxy_of_gone_node(state, &who.principal))
+        {
+            return Err(refusal::node_is_gone());
         }
         let watcher = watch::Watcher::new(
             &self.consensus,

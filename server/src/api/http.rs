@@ -7,19 +7,13 @@ use super::content_type::has_type;
 use super::{
     authorizer::{Authorizer, impersonation},
     read::Reads,
-    standing::ServerStanding,
 };
-use crate::{
-    caller::Caller,
-    config::Surface,
-    consensus::Consensus,
-    recovery::neighbours::{LOG_HEADER, SignedLog},
-};
+use crate::{caller::Caller, config::Surface, consensus::Consensus};
 use axum::{
     Router,
     body::Body,
     extract::Request,
-    http::{HeaderMap, StatusCode, Version, header},
+    http::{StatusCode, Version, header},
     middleware::{Next, from_fn},
     response::{IntoResponse, Response},
     routing::get,
@@ -64,32 +58,12 @@ pub struct HttpCaller {
 pub(crate) type Mounted = Option<(Arc<dyn Web>, SocketAddr)>;
 
 /// Adds plain HTTP to the gRPC services.
-pub(super) fn beside(
-    grpc: Routes,
-    consensus: Consensus,
-    reads: Reads,
-    standing: tokio::sync::watch::Receiver<ServerStanding>,
-    web: Mounted,
-) -> Routes {
+pub(super) fn beside(grpc: Routes, consensus: Consensus, reads: Reads, web: Mounted) -> Routes {
     let authorizer = Authorizer::new(consensus.clone(), reads.clone());
     let (own, also) = (consensus.clone(), consensus.clone());
     let status = move || std::future::ready(check(!own.is_shutting_down()));
-    let ready = move |headers: HeaderMap| {
-        let challenge = headers
-            .get(LOG_HEADER)
-            .and_then(|value| value.to_str().ok());
-        let log = standing.borrow().as_neighbour;
-        let header = challenge.zip(log).map(|(challenge, log)| {
-            let signed = also
-                .reader()
-                .read(|state| SignedLog::new(log, challenge, state, &also.grant_key()));
-            [(LOG_HEADER, serde_json::json!(signed).to_string())]
-        });
-        std::future::ready((
-            header,
-            check(!also.is_shutting_down() && reads.age() <= READY_AGE),
-        ))
-    };
+    let ready =
+        move || std::future::ready(check(!also.is_shutting_down() && reads.age() <= READY_AGE));
     let router: Router = grpc
         .into_axum_router()
         .route_layer(from_fn(refuse_browsers))

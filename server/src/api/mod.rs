@@ -117,13 +117,7 @@ pub(crate) async fn routes(
     let grpc = grpc.into_axum_router().layer(relay).into();
     let held = Arc::<memory::HeldMemory>::default();
     let charge = axum::middleware::from_fn_with_state(held.clone(), memory::charge_http);
-    let routes = http::beside(
-        authorizer.around(grpc, held),
-        consensus,
-        reads,
-        standing.clone(),
-        web,
-    );
+    let routes = http::beside(authorizer.around(grpc, held), consensus, reads, web);
     let routes = routes.into_axum_router().route("/metrics", scrape);
     Ok(Api {
         routes: routes.layer(charge).layer(count).into(),

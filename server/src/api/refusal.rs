@@ -103,6 +103,21 @@ pub(super) fn awaits_agents() -> Status {
     )
 }
 
+/// Sends the proxies of a node that is declared gone on to another server.
+pub(super) fn node_is_gone() -> Status {
+    no_quorum(
+        "this node was declared gone in a recovery; `tenure recover` on a server takes it back",
+    )
+}
+
+/// Sends a caller on to another server, because the agents follow another log than this one's.
+pub(super) fn disowned() -> Status {
+    no_quorum(
+        "two clusters are running, and the agents follow the other one; run `tenure status` as root on this server's \
+         machine, and see the runbook's page two-clusters",
+    )
+}
+
 /// The leader could not confirm that it still leads.
 pub(super) fn no_quorum(why: impl ToString) -> Status {
     status(

@@ -4,16 +4,16 @@
 //! agents, and from answers to its own questions. No request can tell it to stop, so neither a
 //! restored copy nor a stolen key can.
 //!
-//! Each server counts its agents, and one without a majority asks at the other servers' addresses.
-//! If another log was chosen, it marks its data directory and exits (`process/out.rs`).
+//! Each server counts its agents, and calls those that have no session with it. If they have chosen
+//! another log, it marks its data directory and exits (`process/out.rs`).
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tenure_core::recovery::{AgentCounts, Census, Neighbour, Supersession};
-use tenure_core::{Era, ServerStatus, State};
+use tenure_core::recovery::{AgentCounts, Census, Supersession};
+use tenure_core::{Endpoint, NodeId, ServerStatus, State};
+use tenure_proto::v1;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -21,7 +21,7 @@ use super::read::Reads;
 use crate::clock;
 use crate::consensus::Consensus;
 use crate::hub::HeartbeatHub;
-use crate::recovery::neighbours;
+use crate::recovery::call;
 
 const COUNT_EVERY: Duration = Duration::from_millis(500);
 const COUNT_EVERY_WHILE_CLOSED: Duration = Duration::from_millis(100);
@@ -39,8 +39,6 @@ pub(crate) struct ServerStanding {
     /// Whether the Sentinel and DNS ports may be open. These protocols cannot say that an answer
     /// may be old.
     pub(crate) names_primaries: bool,
-    /// What this server tells the servers of other logs.
-    pub(super) as_neighbour: Option<Neighbour>,
     /// Why the server must stop for good.
     pub(crate) out: Option<Out>,
 }
@@ -54,8 +52,6 @@ pub(crate) enum Out {
     LedElsewhere,
     #[error("the agents have accepted a later restore")]
     PromisedElsewhere,
-    #[error("too few agents follow it, and the cluster runs at {0}")]
-    RunsAt(String),
 }
 
 struct Lookout {
@@ -79,7 +75,6 @@ pub(super) fn start(
     });
     let (standing, receiver) = watch::channel(ServerStanding {
         names_primaries,
-        as_neighbour: None,
         out: None,
     });
     let lookout = Lookout {
@@ -95,11 +90,10 @@ pub(super) fn start(
             () = lookout.consensus.closed() => return,
             out = lookout.count_agents() => out,
             () = lookout.is_removed() => Out::Removed,
-            api = lookout.ask_neighbours(), if !is_isolated => Out::RunsAt(api),
+            never = lookout.call_agents(), if !is_isolated => match never {},
         };
         lookout.standing.send_replace(ServerStanding {
             names_primaries: false,
-            as_neighbour: None,
             out: Some(out),
         });
     });
@@ -123,6 +117,7 @@ impl Lookout {
         let mut followed_at = None;
         loop {
             let (standing, supersession, may_be_set_back) = self.with_counts(|state, counts| {
+                self.consensus.set_disowned(counts.is_disowned());
                 let has_quorum = self.reads.age() <= STALE_AFTER;
                 if counts.following > 0 || (has_quorum && counts.is_partial) {
                     followed_at = Some(Instant::now());
@@ -132,17 +127,20 @@ impl Lookout {
                 let standing = ServerStanding {
                     names_primaries: is_current
                         && !state.awaits_agents()
+                        && !counts.is_disowned()
                         && !self.is_retired(state),
-                    as_neighbour: counts.as_neighbour(state),
                     out: None,
                 };
                 (
                     standing,
-                    counts.supersession(state),
+                    counts.supersession(state.recovery().stage),
                     counts.is_majority(counts.led_ahead),
                 )
             });
+            let has_taken_over = !self.consensus.reader().read(State::awaits_agents);
             match supersession {
+                // Before that, an agent that follows this server may simply not be connected yet.
+                Some(_) if has_taken_over && self.started.elapsed() < CONNECTED_WITHIN => {}
                 Some(Supersession::LedElsewhere) => return Out::LedElsewhere,
                 Some(Supersession::PromisedElsewhere) => return Out::PromisedElsewhere,
                 None if may_be_set_back && self.is_set_back().await => return Out::LedElsewhere,
@@ -234,54 +232,58 @@ impl Lookout {
         }
     }
 
-    /// Returns the address of another log's server to which this one must give way. Agents that do
-    /// not know this server's address could not tell it.
-    async fn ask_neighbours(&self) -> String {
+    /// Calls the agents that have no session with this server, some in each round.
+    async fn call_agents(&self) -> std::convert::Infallible {
+        let mut after = NodeId(0);
         loop {
-            sleep(ASK_EVERY).await;
-            let standing = self.standing.borrow().as_neighbour;
-            if standing.is_some_and(|standing| {
-                standing.is_followed || self.started.elapsed() < CONNECTED_WITHIN
-            }) {
-                continue;
-            }
-            let (addresses, securities) = self.with_counts(|state, counts| {
-                (
-                    self.other_addresses(state, counts),
-                    neighbours::securities(state),
-                )
-            });
-            for ready in neighbours::with_quorum(&addresses, &securities).await {
-                let yields = |state: &State, counts: AgentCounts| {
-                    let other = ready.log(state, &self.consensus.grant_key());
-                    other.is_some_and(|other| counts.yields_to(state, other))
+            let (unheard, request) = self.consensus.reader().read(|state| {
+                let own = state.servers().get(&self.consensus.id());
+                let own = own.filter(|own| own.status == ServerStatus::Admitted);
+                let request = v1::CallRequest {
+                    cluster: self.consensus.cluster().to_owned(),
+                    api: own.map(|own| own.api.to_string()).unwrap_or_default(),
+                    era: state.era().0,
                 };
-                if self.with_counts(yields) {
-                    return ready.api;
-                }
-            }
+                (self.unheard(state, after), request)
+            });
+            after = match unheard.last().filter(|_| unheard.len() == call::AT_ONCE) {
+                Some((last, _)) => *last,
+                None => NodeId(0),
+            };
+            let calls = unheard
+                .iter()
+                .map(|(node, address)| self.call(*node, address, request.clone()));
+            tokio::join!(join_all(calls), sleep(ASK_EVERY));
         }
     }
 
-    /// Where a restore may have replaced one of this log's servers, or where those that this log
-    /// has replaced were.
-    fn other_addresses(&self, state: &State, counts: AgentCounts) -> BTreeSet<String> {
-        let mut addresses = BTreeSet::new();
-        for server in state
-            .servers()
-            .values()
-            .filter(|server| server.id != self.consensus.id())
-        {
-            let may_be_another = match server.status {
-                ServerStatus::Admitted => !self.consensus.links().is_up(server.id.0),
-                // Once a restored log has several servers and its own agents, it is no copy.
-                ServerStatus::Retired => {
-                    state.era() > Era(0)
-                        && (counts.all == 0 || self.consensus.group().servers.len() == 1)
-                }
-            };
-            addresses.extend(may_be_another.then(|| server.api.to_string()));
+    /// The next nodes above the id `after` that have no session here, with their agents' addresses.
+    fn unheard(&self, state: &State, after: NodeId) -> Vec<(NodeId, Endpoint)> {
+        let nodes = state.nodes().keys().copied().filter(|node| *node > after);
+        let unheard = nodes.filter(|node| !self.hub.sessions.has(*node));
+        let known = unheard.filter_map(|node| Some((node, state.agent_address(node)?.clone())));
+        known.take(call::AT_ONCE).collect()
+    }
+
+    async fn call(&self, node: NodeId, address: &Endpoint, mut request: v1::CallRequest) {
+        let is_gone = |state: &State| state.is_declared_gone(node) && !state.awaits_agents();
+        // R5: such a node must not even learn this server's address, or its proxies could follow
+        // it.
+        if self.consensus.reader().read(is_gone) {
+            request.api.clear();
         }
-        addresses
+        let own = self.consensus.access();
+        let own = own.map(|access| &access.keyring.tls_identity);
+        let Ok(allegiance) = call::call(own, node, address, request).await else {
+            return;
+        };
+        let lineage = self
+            .consensus
+            .reader()
+            .read(|state| state.recovery().lineage);
+        // An answer has no membership records, so it must not vouch for this server's own state.
+        if allegiance.mark.lineage != lineage && !allegiance.is_new() {
+            self.hub.answered(node, allegiance);
+        }
     }
 }

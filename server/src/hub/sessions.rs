@@ -171,6 +171,20 @@ impl Sessions {
         self.0.lock().len()
     }
 
+    /// Whether a node is heard in a session. One that a partition has ended may be open for
+    /// minutes.
+    pub(crate) fn has(&self, node: tenure_core::NodeId) -> bool {
+        let first = Member {
+            node,
+            incarnation: tenure_core::Incarnation(0),
+        };
+        let all = self.0.lock();
+        let mut own = all
+            .range(first..)
+            .take_while(|(member, _)| member.node == node);
+        own.any(|(_, handle)| handle.is_heard().is_some())
+    }
+
     /// Notes that a heartbeat of a session went to this server's controller.
     pub(super) fn passed_on(&self, member: Member, session: u64, sequence: u64) {
         if let Some(handle) = self

@@ -94,9 +94,7 @@ pub(super) async fn assemble(
         links.clone(),
         tokio::runtime::Handle::current(),
     );
-    tokio::spawn(duties::run(consensus.clone()));
-    tokio::spawn(sharing::run(consensus.clone()));
-    tokio::spawn(space::keep(consensus.clone()));
+    start_upkeep(&consensus, config.keeping.log_keep_entries);
     let leadership = consensus.leadership();
     tokio::spawn(relay(raft.clone(), links.clone(), hub.clone(), leadership));
     // Followers refuse to vote for this long after each append of a leader.
@@ -122,6 +120,17 @@ pub(super) async fn assemble(
         checkpoints: store.checkpoints,
         ended,
     })
+}
+
+/// Starts the tasks that need only consensus, and end with it.
+fn start_upkeep(consensus: &Consensus, log_keep_entries: u64) {
+    tokio::spawn(duties::run(consensus.clone()));
+    tokio::spawn(sharing::run(consensus.clone()));
+    tokio::spawn(crate::consensus::purge::run(
+        consensus.clone(),
+        log_keep_entries,
+    ));
+    tokio::spawn(space::keep(consensus.clone()));
 }
 
 /// The servers that form the cluster, with the advertised addresses of this one. A server that
@@ -162,8 +171,8 @@ fn raft_config(config: &ServerConfig) -> Result<RaftConfig, StartError> {
         max_payload_entries: 1_024,
         replication_lag_threshold: keeping.checkpoint_entries + keeping.log_keep_entries,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(keeping.checkpoint_entries),
-        max_in_snapshot_log_to_keep: keeping.log_keep_entries,
-        purge_batch_size: (keeping.checkpoint_entries / 8).clamp(1, 1_024),
+        // `consensus/purge.rs` purges the log instead.
+        max_in_snapshot_log_to_keep: u64::MAX,
         broadcast_submitted_on_append: Some(true),
         enable_pre_vote: Some(true),
         // A restarted leader does not know what the others promised meanwhile. So it must be

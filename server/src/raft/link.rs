@@ -47,6 +47,11 @@ pub(crate) struct Link {
 }
 
 impl Link {
+    /// Keeps the log's entries after `index` for this link's server.
+    pub(super) fn hold_log(&self, index: u64) -> super::holds::Hold<'_> {
+        self.peers.holds.hold(self.target, index)
+    }
+
     pub(super) fn new(peers: Arc<Peers>, target: u64, address: String) -> Arc<Link> {
         Arc::new(Link {
             peers,

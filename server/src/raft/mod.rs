@@ -24,6 +24,7 @@ mod ends;
 mod error;
 #[cfg(test)]
 mod garbage;
+mod holds;
 mod keys;
 mod leaderless;
 mod leadership;

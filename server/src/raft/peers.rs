@@ -65,6 +65,8 @@ pub(crate) struct Peers {
     /// Whether this server has asked every other server for the position that it has seen of this
     /// one. This server does not vote before that.
     asked: AtomicBool,
+    /// The entries that must stay while snapshots are on their way.
+    pub(crate) holds: super::holds::LogHolds,
     /// The log positions of all servers.
     pub(crate) rollback: Arc<RollbackGuard>,
     /// The last problem logged for each server, so that a cause is logged once and not at every
@@ -109,6 +111,7 @@ impl Peers {
             leaderless: Mutex::default(),
             ups: watch::Sender::new(0),
             quiet_until: Instant::now() + quiet,
+            holds: Default::default(),
             logged: Mutex::default(),
             closing: CancellationToken::new(),
             access: None,

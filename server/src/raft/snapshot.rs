@@ -32,6 +32,7 @@ pub(super) async fn send(
     time_limit: Duration,
 ) -> Result<SnapshotResponse<TypeConfig>, LinkError> {
     let connection = link.connection().await?;
+    let _hold = link.hold_log(snapshot.meta.last_log_id.map_or(0, |last| last.index));
     let (last_log, membership_log, membership) = wire::snapshot_meta_to_wire(&snapshot.meta);
     let start = Start {
         identity: Some(link.identity()),

@@ -9,7 +9,7 @@ use tenure_core::{Era, Millis, Note, State, invariants};
 use tenure_storage::Backup;
 use tokio::time::{sleep, timeout};
 
-use super::{KeySource, RestorePlan, neighbours};
+use super::{KeySource, RestorePlan, ServerAnswer, quorum};
 use crate::{Running, Server, ServerConfig};
 
 const READY_WITHIN: Duration = Duration::from_secs(60);
@@ -61,10 +61,7 @@ async fn check(server: &Running, restored: &State) -> io::Result<()> {
     let (reader, api) = (server.consensus().reader(), server.api_addr().to_string());
     // The answer also proves that the server's certificate comes from the CA that the nodes trust.
     let is_ready = async {
-        while neighbours::with_quorum([&api], &reader.read(neighbours::securities))
-            .await
-            .is_empty()
-        {
+        while quorum::ask(&api, &reader.read(quorum::securities)).await != ServerAnswer::Quorum {
             sleep(LOOK_EVERY).await;
         }
     };

@@ -95,7 +95,7 @@ function Switchover({ name }) {
       line="switchover ${name}${to && ` --to ${to}`}${reason && ` --reason=${say.quoted(reason)}`}"
       effects=${[
         `${from} pauses writes until ${to || 'a replica'} has all of them. No acknowledged write is lost.`,
-        `${to || 'The replica'} becomes primary in epoch ${seen.epoch + 1}, and ${from} becomes its replica. Clients reconnect.`,
+        `${to || 'The replica'} becomes primary in a new epoch, and ${from} becomes its replica. Clients reconnect.`,
         `If the switchover takes ${budget ? `over ${say.length(budget)}` : 'too long'}, Tenure cancels it, and ${from} stays primary.`,
       ]}>
       <div>
@@ -147,7 +147,7 @@ function Review({ receipt }) {
     <${Dialog} title="Review the failover of ${service}" verb="Review"
       path="/v1/review/${service}" body=${{ epoch }} line="service review ${service} --epoch ${epoch}"
       effects=${[
-        `The warning about the failover to ${to} (epoch ${epoch}) is cleared.`,
+        `The warning about the failover to ${to} (epoch ${say.inEra(epoch)}) is cleared.`,
         `This failover no longer blocks the next automatic failover of ${service}.`,
         standing(service).state[0] === 'critical' && 'The primary is down now, so another failover may start at once.',
       ]}>

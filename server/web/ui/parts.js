@@ -216,7 +216,7 @@ export const Changes = ({ receipts, named }) => html`
   <${Table} columns=${['Change', 'When', 'Why', 'Data', 'Write outage']} rows=${receipts} step=${8}
     id=${(it) => `${it.service} ${it.epoch}`} empty="There has been no failover or switchover."
     cells=${(it) => [
-      html`<a href="/change/${it.service}/${it.epoch}"><b>${it.from ?? 'nobody'} → ${it.to}</b></a><small>${named && `${it.service}, `}epoch ${it.epoch}</small>`,
+      html`<a href="/change/${it.service}/${it.epoch}"><b>${it.from ?? 'nobody'} → ${it.to}</b></a><small>${named && `${it.service}, `}epoch ${say.inEra(it.epoch)}</small>`,
       when(it.stamp_ms),
       html`${say.cause(it)}${say.isFailover(it) && html`<small>${it.reviewed ? 'reviewed' : 'not reviewed yet'}</small>`}`,
       html`<${Mark} level=${say.lossLevel(it)}>${say.loss(it)}<//>`,

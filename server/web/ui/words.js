@@ -2,6 +2,8 @@
 
 export const number = new Intl.NumberFormat('en').format;
 export const count = (n, one, many = `${one}s`) => `${number(n)} ${n === 1 ? one : many}`;
+// An epoch or a term. After a recovery the integer begins at 10^12 times the era.
+export const inEra = (n) => (n < 1e12 ? `${n}` : `${n % 1e12} of era ${Math.floor(n / 1e12)}`);
 export const byName = new Intl.Collator('en', { numeric: true }).compare;
 export const utc = (ms) => new Date(ms).toISOString().replace('T', ' ').replace('Z', ' UTC');
 export const local = new Intl.DateTimeFormat(undefined, {

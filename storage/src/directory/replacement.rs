@@ -8,6 +8,8 @@ use crate::error::{DiskError, OpenError};
 
 /// The subdirectory with the new content.
 pub(crate) const COMMITTED: &str = "restored";
+/// Begins the names of the subdirectories with earlier content.
+pub(super) const KEPT: &str = "before-restore-";
 /// Collects the old content, inside [`COMMITTED`].
 const EARLIER: &str = "earlier";
 
@@ -15,9 +17,24 @@ const EARLIER: &str = "earlier";
 /// content.
 #[must_use]
 pub fn restore_keeps_in(path: &Path) -> PathBuf {
-    let mut all = (1_u64..).map(|number| path.join(format!("before-restore-{number}")));
+    let mut all = (1_u64..).map(|number| path.join(format!("{KEPT}{number}")));
     all.find(|path| !path.exists())
         .expect("a directory has fewer entries than there are numbers")
+}
+
+/// Moves the log, the state and the keys of a stopped server to [`restore_keeps_in`], so that a new
+/// server can use the directory. Returns that path.
+///
+/// # Errors
+/// The directory is in use, or the disk fails. A retry is safe.
+pub fn set_aside(path: &Path) -> Result<PathBuf, OpenError> {
+    let _lock = super::lock_directory(path)?;
+    finish_locked(path)?;
+    let kept = restore_keeps_in(path);
+    for name in REPLACED.into_iter().chain(OUTDATED) {
+        move_if_present(&path.join(name), &kept.join(name))?;
+    }
+    Ok(kept)
 }
 
 /// As [`finish_restore`](crate::finish_restore), for a caller that holds the directory's lock.

@@ -106,6 +106,31 @@ impl Service {
         self.issue(&signer, &node, &public, since, &[], &[])
     }
 
+    pub(super) async fn add_proxy_key(
+        &self,
+        caller: Caller,
+        request: v1::KeyProxyRequest,
+    ) -> Result<v1::Issued, Status> {
+        let Principal::Node(of) = self.owner(&caller)?.principal else {
+            return Err(refusal::invalid(
+                "only a node can get a key for its proxies",
+            ));
+        };
+        let public = public_key(&request.public_key)?;
+        let signer = self.signer().await?;
+        // A thief could start this request early, and finish it after its key was replaced.
+        refusal::unless_allowed(
+            &self.consensus,
+            &caller,
+            Ask::Read,
+            "to get a key for its proxies",
+        )?;
+        let key = entry(&public, &signer);
+        let what = AccessCommand::KeyProxy { of, key };
+        let since = self.commit(&caller.author(Note::default()), what).await?;
+        self.issue(&signer, &Principal::proxy_of(of), &public, since, &[], &[])
+    }
+
     /// The certificate of a caller who asks about its own key.
     pub(super) fn owner(&self, caller: &Caller) -> Result<Presented, Status> {
         self.access()?;

@@ -38,7 +38,9 @@ fn said(actor: &str, reason: String) -> String {
 /// command.
 fn without_history(command: &Command) -> Option<String> {
     if let Command::Review { service, epoch } = command {
-        return Some(format!("review the failover of {service} in epoch {epoch}"));
+        return Some(format!(
+            "review the failover of {service} in epoch {epoch:#}"
+        ));
     }
     if let Command::SetInSync {
         service,
@@ -49,7 +51,7 @@ fn without_history(command: &Command) -> Option<String> {
     {
         let ids = tenure_core::wording::join(&Vec::from_iter(in_sync), ", ");
         return Some(format!(
-            "set the in-sync nodes of {service} in epoch {epoch} to the node ids {ids}"
+            "set the in-sync nodes of {service} in epoch {epoch:#} to the node ids {ids}"
         ));
     }
     None

@@ -23,7 +23,9 @@ pub(super) fn rule(path: &str) -> Option<Rule> {
         ("tenure.v1.Admin", "Execute")
         | ("tenure.v1.Session", "Attend")
         | ("tenure.v1.Copies", "Place" | "Report" | "Remove" | "Admit")
-        | ("tenure.v1.Access", "Sponsor" | "Standing" | "Renew" | "Confirm") => Rule::Identity,
+        | ("tenure.v1.Access", "Sponsor" | "KeyProxy" | "Standing" | "Renew" | "Confirm") => {
+            Rule::Identity
+        }
         // The handler of `WhatIf` demands more, by the node that the request names.
         ("tenure.v1.Discovery", "Resolve" | "GetInstance" | "List" | "Watch")
         | ("tenure.v1.Calls", "Exchange")

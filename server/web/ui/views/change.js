@@ -15,7 +15,7 @@ function Timeline({ receipt }) {
     [timeline.detected_ms, 'Detected', `${say.cause(receipt)}.`],
     [timeline.fenced_ms, 'Fenced', say.fence(receipt)],
     [timeline.surveyed_ms, 'Surveyed', isPlanned ? `${to} had caught up.` : 'The candidates reported their replication positions.'],
-    [timeline.committed_ms, 'Committed', `The servers recorded epoch ${epoch}.`],
+    [timeline.committed_ms, 'Committed', `The servers recorded epoch ${say.inEra(epoch)}.`],
     [timeline.confirmed_ms, 'Confirmed', `${to} reported that it takes writes.`],
   ].filter(([ms]) => ms !== null).sort(([a], [b]) => a - b);
   const share = (ms) => `${(100 * ms) / (steps.at(-1)[0] || 1)}%`;
@@ -47,7 +47,7 @@ function Receipt({ it, epochs }) {
   const link = (epoch, label) => epochs.includes(epoch) && html`<a href="/change/${it.service}/${epoch}">${label}</a>`;
   return html`
     <div class="bar top">
-      <${Head} above=${html`${service(it.service)} · epoch ${it.epoch}`}
+      <${Head} above=${html`${service(it.service)} · epoch ${say.inEra(it.epoch)}`}
         title=${it.from ? `The primary moved from ${it.from} to ${it.to}` : `${it.to} became the first primary`}>
         ${say.utc(it.stamp_ms)}, ${say.ago(it.stamp_ms)}. ${say.isFailover(it) && (isOpen ? 'Not reviewed yet.' : 'Reviewed.')}
       <//>

@@ -24,7 +24,7 @@ const machineOf = (name, of) => (name.endsWith(`-${of}`) ? name.slice(0, -of.len
 function servedBy(it) {
   if (it.kind === 'primary') {
     const since = it.overview?.since_ms && when(it.overview.since_ms);
-    return html`${it.primary ? node(it.primary) : 'none'} <small>${it.state[1]}, epoch ${it.now?.epoch ?? 0}</small>${since && html`<small>${since}</small>`}`;
+    return html`${it.primary ? node(it.primary) : 'none'} <small>${it.state[1]}, epoch ${say.inEra(it.now?.epoch ?? 0)}</small>${since && html`<small>${since}</small>`}`;
   }
   const items = it.kind === 'copies' && html`<small><a href="/copies/${it.name}">${it.overview ? say.count(it.overview.items, 'item') : 'items'}</a></small>`;
   return html`${it.summary?.redundancy.have == null ? 'unknown' : say.count(it.summary.serving, 'node')}${items}`;

@@ -99,7 +99,7 @@ function Node({ name }) {
     </div>
     <${Findings} list=${found} />
     <div class="tiles">
-      <${Tile} label="Lifecycle" value=${lifecycle}>${reason} Joined ${say.count(incarnation, 'time')}. <a href="/history?q=${name}">History</a><//>
+      <${Tile} label="Lifecycle" value=${lifecycle}>${reason} Incarnation ${say.inEra(incarnation)}. <a href="/history?q=${name}">History</a><//>
       <${Tile} label="Last heartbeat" value=${silent === undefined || shown.error ? 'unknown' : silent === null ? 'no agent' : `${say.length(silent)} ago`}>
         ${silent === null ? 'Tenure would not notice the loss of this node.' : 'Heartbeats reach the leader directly or through another server.'}
       <//>

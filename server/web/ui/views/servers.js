@@ -43,7 +43,7 @@ export function Servers() {
     const log = it.reachable ? it : null;
     return [
       html`<${Mark} level=${it.reachable ? 'ok' : 'critical'}><b>Server ${it.id}</b><small>${it.api}</small><//>`,
-      it.reachable ? html`${it.role}${!it.voter && ', not a voter'}<small>term ${it.term}</small>` : 'does not answer',
+      it.reachable ? html`${it.role}${!it.voter && ', not a voter'}<small>term ${say.inEra(it.term)}</small>` : 'does not answer',
       html`${it.reachable && `entry ${say.number(it.applied)}`}<small>${it.lag !== null && !it.leader && `${say.number(it.lag)} behind`}</small>`,
       log?.sync_p99_us ? `${(log.sync_p99_us / 1000).toFixed(1)} ms` : null,
       !log ? null : !log.checkpoint ? 'none yet' : html`${say.count(log.applied - log.checkpoint, 'entry', 'entries')} ago<small>${log.checkpoint_ms && say.ago(log.checkpoint_ms)}</small>`,

@@ -32,8 +32,8 @@ function Since({ name, now, overview }) {
   const history = useRead(overview && !overview.since_ms ? '/v1/history?limit=1000' : null, 600e3, now.epoch);
   const isIt = ({ what }) => what.code === 'promoted' && what.values.service === name && what.values.succeeds === now.epoch - 1;
   const ms = overview?.since_ms ?? history.data?.find(isIt)?.stamp_ms;
-  if (ms) return html`<p>Primary since ${say.local(ms)}.</p>Epoch ${now.epoch} began ${say.ago(ms)}.`;
-  return `Epoch ${now.epoch}${now.epoch === 1 ? '. The primary has never moved' : ''}.`;
+  if (ms) return html`<p>Primary since ${say.local(ms)}.</p>Epoch ${say.inEra(now.epoch)} began ${say.ago(ms)}.`;
+  return `Epoch ${say.inEra(now.epoch)}${now.epoch === 1 ? '. The primary has never moved' : ''}.`;
 }
 
 const Decision = ({ decision, blocker, facts }) => html`
