@@ -90,11 +90,6 @@ impl Startup {
         let mut tasks = JoinSet::new();
         let (publish, proxies) =
             watch::channel(self.config.proxies.iter().map(ProxyReport::new).collect());
-        if !tenure_proto::net::is_simulated() {
-            let (state_dir, configured) =
-                (self.config.state_dir.clone(), self.config.proxies.clone());
-            tasks.spawn(proxy::follow_reports(state_dir, configured, publish));
-        }
         let context = Arc::new(CheckContext {
             cluster: self.config.cluster.clone(),
             node: self.config.node.as_str().to_owned(),
@@ -113,6 +108,16 @@ impl Startup {
             tasks.spawn(checks::serve(listener, Protocol::Line, context.clone()));
         }
         let client = self.client()?;
+        if !tenure_proto::net::is_simulated() {
+            let (directory, configured) =
+                (self.config.proxy_dir.clone(), self.config.proxies.clone());
+            tasks.spawn(proxy::follow_reports(
+                directory,
+                client.clone(),
+                configured,
+                publish,
+            ));
+        }
         for copies in self
             .drivers
             .values()
@@ -285,7 +290,7 @@ async fn questions(config: &AgentConfig, client: &Client) -> Result<Option<Pledg
         return Ok(None);
     };
     let address = pledge.listen;
-    let serving = pledge::serve_as(address, client.credentials()).await;
+    let serving = pledge::serve_for(address, client, &config.cluster).await;
     let questions = serving.map_err(|why| Error::Listen {
         key: "pledge.listen",
         address,

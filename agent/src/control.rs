@@ -1,8 +1,10 @@
-//! The Unix sockets in `state_dir` through which the processes of one node talk. Only the agent's
-//! user and root can enter that directory. A request is one line of JSON, and so is its answer.
+//! The Unix sockets through which the processes of one node talk. Each lies in the directory of its
+//! process, which only that process, the agent and root can enter. A request is one line of JSON,
+//! and so is its answer.
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -39,8 +41,11 @@ impl<Request: DeserializeOwned + Send + 'static> ControlSocket<Request> {
         // The path of a socket may have only 107 bytes, and the pinned one is short.
         let pinned = Pinned::resolve(path)?;
         let _missing = fs::remove_file(pinned.path());
+        let listener = UnixListener::bind(pinned.path())?;
+        // With the packages, the agent reaches the proxy process through that process's group.
+        fs::set_permissions(pinned.path(), fs::Permissions::from_mode(0o660))?;
         Ok(Self {
-            listener: UnixListener::bind(pinned.path())?,
+            listener,
             arriving: JoinSet::new(),
             _lock: lock,
         })

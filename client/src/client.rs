@@ -139,6 +139,13 @@ impl Client {
         })
     }
 
+    /// Whether a leader answers the heartbeats that a node sends with this client.
+    #[must_use]
+    pub fn hears_leader(&self) -> bool {
+        let (_, allegiance) = *self.shared.heartbeat.lock();
+        allegiance.contact == tenure_core::recovery::LeaderContact::Present
+    }
+
     /// Removes the registration of this client and its clones from the cluster. Call it after the
     /// last change. Otherwise the cluster drops the registration only when it has too many
     /// registrations.

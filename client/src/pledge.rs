@@ -1,5 +1,5 @@
 //! Pledges between agents. A primary that hears no leader asks the other agents to refuse promotion
-//! for a while.
+//! for a while. The same port takes the calls of servers that have no session with the agent.
 
 mod pool;
 
@@ -76,15 +76,29 @@ impl IncomingPledge {
 /// The error of the system when it cannot listen at the address. If another process uses the
 /// address, a retry can succeed after that process ends.
 pub async fn serve(listen: SocketAddr) -> io::Result<PledgeListener> {
-    serve_through(listen, |incoming| incoming).await
+    serve_through(listen, None, |incoming| incoming).await
 }
 
-#[cfg_attr(not(feature = "tls"), expect(unused_variables))]
-pub(crate) async fn serve_for(listen: SocketAddr, client: &Client) -> io::Result<PledgeListener> {
+/// Like [`serve`], for the node that sends its heartbeats with `client`, and with that client's
+/// credentials. It also answers the calls of the servers of `cluster`, or of any cluster if that is
+/// empty.
+///
+/// # Errors
+/// As for [`serve`].
+pub async fn serve_for(
+    listen: SocketAddr,
+    client: &Client,
+    cluster: &str,
+) -> io::Result<PledgeListener> {
+    let callee = Callee {
+        client: client.clone(),
+        cluster: cluster.to_owned(),
+    };
     #[cfg(feature = "tls")]
-    return serve_as(listen, client.credentials()).await;
+    let admit = |incoming: Incoming| incoming.through(client.credentials().map(acceptor));
     #[cfg(not(feature = "tls"))]
-    serve(listen).await
+    let admit = |incoming| incoming;
+    serve_through(listen, Some(callee), admit).await
 }
 
 /// Like [`serve`]. With a credentials file, only other nodes of the cluster may ask, and each only
@@ -98,20 +112,36 @@ pub async fn serve_as(
     listen: SocketAddr,
     credentials: Option<&Credentials>,
 ) -> io::Result<PledgeListener> {
-    let acceptor = credentials.map(|credentials| Acceptor {
+    serve_through(listen, None, |incoming| {
+        incoming.through(credentials.map(acceptor))
+    })
+    .await
+}
+
+#[cfg(feature = "tls")]
+fn acceptor(credentials: &Credentials) -> Acceptor {
+    let is_known = |other: &Presented| node_of(other).is_some() || is_server(other);
+    Acceptor {
         tls_identity: credentials.tls_identity().clone(),
         preferred: HttpVersion::Two,
         connections: Connections::new(ANONYMOUS_CLIENTS_MAX, PER_AGENT_MAX),
-        admit: Box::new(|remote| match remote.presented().and_then(node_of) {
-            Some(_) => Admission::Known,
-            None => Admission::Refused,
-        }),
-    });
-    serve_through(listen, |incoming| incoming.through(acceptor)).await
+        admit: Box::new(
+            move |remote| match remote.presented().is_some_and(is_known) {
+                true => Admission::Known,
+                false => Admission::Refused,
+            },
+        ),
+    }
+}
+
+#[cfg(feature = "tls")]
+fn is_server(other: &Presented) -> bool {
+    other.vouched && matches!(other.principal, Principal::Server(_))
 }
 
 async fn serve_through(
     listen: SocketAddr,
+    callee: Option<Callee>,
     admit: impl FnOnce(Incoming) -> Incoming,
 ) -> io::Result<PledgeListener> {
     let listener = Listener::bind(listen).await?;
@@ -124,7 +154,7 @@ async fn serve_through(
             .http2_keepalive_timeout(Some(KEEPALIVE_ANSWER))
             .max_concurrent_streams(16)
             .serve_with_incoming(
-                PledgeServer::new(PledgeHandler { ask }).max_decoding_message_size(4 << 10), incoming)
+                PledgeServer::new(PledgeHandler { ask, callee }).max_decoding_message_size(4 << 10), incoming)
             .await;
         if let Err(error) = served {
             tracing::error!(
@@ -166,10 +196,43 @@ impl PledgeListener {
 
 struct PledgeHandler {
     ask: mpsc::Sender<IncomingPledge>,
+    callee: Option<Callee>,
+}
+
+/// The node that answers the calls of servers.
+struct Callee {
+    client: Client,
+    cluster: String,
 }
 
 #[tonic::async_trait]
 impl Pledge for PledgeHandler {
+    async fn call(
+        &self,
+        request: Request<v1::CallRequest>,
+    ) -> Result<Response<v1::CallResponse>, Status> {
+        #[cfg(feature = "tls")]
+        if let Some(Some(remote)) = request.extensions().get::<Option<Arc<Remote>>>()
+            && !remote.presented().is_some_and(is_server)
+        {
+            return Err(Status::permission_denied("only a server may call an agent"));
+        }
+        let request = request.into_inner();
+        let is_meant =
+            |callee: &&Callee| callee.cluster.is_empty() || callee.cluster == request.cluster;
+        let callee = self.callee.as_ref().filter(is_meant);
+        let callee =
+            callee.ok_or_else(|| Status::not_found("this agent belongs to another cluster"))?;
+        let shared = callee.client.shared();
+        let (node, allegiance) = *shared.heartbeat.lock();
+        if let Ok(api) = Endpoint::new(&request.api)
+            && allegiance.heeds_call(tenure_core::Era(request.era))
+        {
+            shared.introduce(&api);
+        }
+        Ok(Response::new((node, allegiance).into()))
+    }
+
     async fn ask(
         &self,
         request: Request<v1::PledgeRequest>,

@@ -34,6 +34,7 @@ requests! {
     access.enrol(EnrolRequest) -> Issued;
     access.invite(InviteRequest) -> InviteResponse;
     access.sponsor(SponsorRequest) -> Issued;
+    access.key_proxy(KeyProxyRequest) -> Issued;
     access.renew(RenewRequest) -> Issued;
     access.revoke(RevokeRequest) -> AccessChanged;
     access.rotate_ca(RotateCaRequest) -> AccessChanged;

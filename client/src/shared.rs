@@ -7,6 +7,7 @@ use crate::{
     rpc::Request,
     servers::{Server, Servers},
 };
+use parking_lot::Mutex;
 use std::{
     hash::{BuildHasher, RandomState},
     sync::{
@@ -15,12 +16,17 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use tenure_core::{Endpoint, ServerId, ServerRecord, ServerStatus};
+use tenure_core::recovery::Allegiance;
+use tenure_core::{Endpoint, NodeId, ServerId, ServerRecord, ServerStatus};
 use tenure_proto::{net::Security, v1};
+use tokio::sync::watch;
 use tonic::Status;
 
 /// Minimum time between two refreshes of the list of servers.
 const REFRESH_EVERY_MS: u64 = 1_000;
+
+/// How many introduced servers a client keeps.
+const INTRODUCED_MAX: usize = 8;
 
 /// The longest timeout. A longer one could overflow when it is added to the current time.
 const LONGEST: Duration = Duration::from_secs(365 * 24 * 3_600);
@@ -31,6 +37,10 @@ pub(crate) struct Shared {
     pub(crate) options: Options,
     pub(crate) backoff: Backoff,
     pub(crate) requests: Requests,
+    /// The node for which this client sends heartbeats, and what the latest one has said.
+    pub(crate) heartbeat: Mutex<(NodeId, Allegiance)>,
+    /// The servers that this client has heard of by other means than the cluster's own list.
+    pub(crate) introduced: watch::Sender<Vec<Endpoint>>,
     outdated: AtomicBool,
     origin: Instant,
     /// The time of the next allowed refresh, in milliseconds after `origin`.
@@ -71,10 +81,29 @@ impl Shared {
             options,
             backoff: Backoff::new(seed),
             requests: Requests::default(),
+            heartbeat: Mutex::default(),
+            introduced: watch::Sender::default(),
             outdated: AtomicBool::new(false),
             origin: Instant::now(),
             refresh_after_ms: AtomicU64::new(refresh_after_ms),
         })
+    }
+
+    /// Adds a server that the known ones cannot name, because a restore has replaced them.
+    pub(crate) fn introduce(&self, api: &Endpoint) {
+        let known = self.servers.all();
+        if !known.iter().any(|server| server.endpoint() == api) && known.len() < 4 * INTRODUCED_MAX
+        {
+            self.servers.learn(api, ServerId(0));
+        }
+        self.introduced.send_if_modified(|all| {
+            let is_new = !all.contains(api);
+            if is_new {
+                all.insert(0, api.clone());
+                all.truncate(INTRODUCED_MAX);
+            }
+            is_new
+        });
     }
 
     /// The deadline of a call that starts now.

@@ -107,7 +107,7 @@ pub(super) fn answer(
             let held = inner.machine.primary_of(&name, now);
             match held.filter(|_| role == Observed::Nothing && seen.observation.is_unseen()) {
                 // An earlier process of the agent has seen this process take writes.
-                Some(epoch) => Answer::yes(format!("{name}: primary in epoch {epoch}")),
+                Some(epoch) => Answer::yes(format!("{name}: primary in epoch {epoch:#}")),
                 None => primary(&name, held, role),
             }
         }
@@ -138,12 +138,12 @@ pub(super) fn answer(
 fn primary(name: &ServiceName, held: Option<Epoch>, role: Observed) -> Answer {
     match (held, role) {
         (Some(epoch), Observed::Writable) => {
-            Answer::yes(format!("{name}: primary in epoch {epoch}"))
+            Answer::yes(format!("{name}: primary in epoch {epoch:#}"))
         }
         (
             Some(epoch),
             Observed::Nothing | Observed::Fenced | Observed::Following { .. } | Observed::Peer,
-        ) => Answer::no(format!("{name}: becoming primary in epoch {epoch}")),
+        ) => Answer::no(format!("{name}: becoming primary in epoch {epoch:#}")),
         (None, _) => Answer::no(format!("{name}: is not primary")),
     }
 }

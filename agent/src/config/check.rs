@@ -59,6 +59,9 @@ pub(super) fn check(path: &Path, file: File) -> Checked<AgentConfig> {
         proxies: checker.proxies(&file.proxies, &file.services)?,
         services: checker.services(&file.state_dir, file.services)?,
         cluster: file.cluster,
+        proxy_dir: file
+            .proxy_dir
+            .unwrap_or_else(|| file.state_dir.join("proxies")),
         state_dir: file.state_dir,
         credentials: file.credentials,
         listen,

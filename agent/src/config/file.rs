@@ -16,6 +16,7 @@ pub(super) struct File {
     pub(super) labels: Option<BTreeMap<String, String>>,
     pub(super) weight: Option<u32>,
     pub(super) state_dir: PathBuf,
+    pub(super) proxy_dir: Option<PathBuf>,
     pub(super) credentials: Option<PathBuf>,
     pub(super) listen: Option<String>,
     pub(super) pledge: Option<Pledge>,

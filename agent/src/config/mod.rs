@@ -165,6 +165,7 @@ pub struct AgentConfig {
     pub(crate) labels: Option<Attributes>,
     pub(crate) weight: Option<u32>,
     pub(crate) state_dir: PathBuf,
+    pub(crate) proxy_dir: PathBuf,
     pub(crate) credentials: Option<PathBuf>,
     pub(crate) listen: Option<SocketAddr>,
     pub(crate) pledge: Option<PledgeAddress>,
@@ -226,15 +227,47 @@ impl AgentConfig {
         mut self,
         stores: &[crate::driver::DriverKind],
     ) -> Result<AgentConfig, AgentConfigError> {
-        self.kinds.extend(stores);
+        self = self.with_barriers_of(stores)?;
         for (at, service) in self.services.iter().enumerate() {
             let key = format!("services[{at}]");
             check::check_driver(&self.path, &key, &self.state_dir, service, &self.kinds)?;
         }
+        Ok(self)
+    }
+
+    /// As [`Self::with_stores`], for the proxy process. It checks only the settings of the proxies,
+    /// because that process may be unable to read the other secrets.
+    ///
+    /// # Errors
+    /// As for [`AgentConfig::load`].
+    pub fn with_barriers_of(
+        mut self,
+        stores: &[crate::driver::DriverKind],
+    ) -> Result<AgentConfig, AgentConfigError> {
+        self.kinds.extend(stores);
         for proxy in &self.proxies {
             self.barriers(proxy)?;
         }
         Ok(self)
+    }
+
+    /// The files with passwords that the proxies read, given the drivers of these stores.
+    #[must_use]
+    pub fn password_files_of_proxies(&self, stores: &[crate::driver::DriverKind]) -> Vec<PathBuf> {
+        let sends_barriers = |service: &ServiceName| {
+            let own = self.services.iter().find(|own| own.name == *service);
+            let kind = own.and_then(|own| stores.iter().find(|kind| kind.name == own.driver));
+            kind.is_some_and(|kind| kind.barriers.is_some())
+        };
+        let of_proxy = |proxy: &ProxyConfig| {
+            let inherited = self.inherited_by(proxy);
+            let mut settings = inherited
+                .filter(|_| sends_barriers(&proxy.service))
+                .unwrap_or_default();
+            settings.extend(proxy.settings.clone());
+            Some(PathBuf::from(settings.get("password_file")?.as_str()?))
+        };
+        self.proxies.iter().filter_map(of_proxy).collect()
     }
 
     /// The barriers that a proxy can send, by the name of the driver. A proxy without a login of
@@ -384,6 +417,12 @@ impl AgentConfig {
         self.credentials
             .clone()
             .unwrap_or_else(|| self.state_dir.join("credentials.pem"))
+    }
+
+    /// Where the proxy process keeps its key, its routes and its socket.
+    #[must_use]
+    pub fn proxy_dir(&self) -> &Path {
+        &self.proxy_dir
     }
 
     /// Where the agent keeps its state.

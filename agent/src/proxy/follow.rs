@@ -1,14 +1,17 @@
 //! Keeps a proxy's routes up to date. Without news from the servers, the routes stay as they are.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tenure_client::Client;
 use tenure_core::{BarrierKind, Digest, Filter, InstanceRole, NodeName, RecordKind, ServiceName};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::routes::{Durability, Routes, View};
+use super::servers::{Clients, with_each_client};
 use crate::config::{AgentConfig, ProxyConfig};
 
 /// How long new connections wait for a new primary to take writes. After that the proxy connects
@@ -18,6 +21,8 @@ const EARLY_FOR: Duration = Duration::from_secs(2);
 const SAVED_AFTER: Duration = Duration::from_secs(1);
 /// The pause after the servers have refused the watch.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// Longer than an election, and than a move to another server.
+const STALE_AFTER: Duration = Duration::from_secs(5);
 /// The version of the saved routes.
 const VERSION: u32 = 5;
 
@@ -28,6 +33,24 @@ pub(super) struct Follower {
     may_be_durable: bool,
     file: PathBuf,
     publish: watch::Sender<Routes>,
+    age: Arc<Mutex<Option<Age>>>,
+}
+
+/// Tells how old the records of a mirror are.
+type Age = Box<dyn Fn() -> Duration + Send + Sync>;
+
+/// Whether a proxy has news from the servers.
+pub(super) struct News {
+    age: Arc<Mutex<Option<Age>>>,
+}
+
+impl News {
+    pub(super) fn are_stale(&self) -> bool {
+        self.age
+            .lock()
+            .as_ref()
+            .is_none_or(|age| age() >= STALE_AFTER)
+    }
 }
 
 impl Follower {
@@ -48,19 +71,27 @@ impl Follower {
             role: proxy.role,
             node: config.node.clone(),
             may_be_durable,
-            file: config.state_dir.join("proxies").join(name),
+            file: config.proxy_dir.join(name),
+            age: Arc::new(Mutex::new(None)),
             publish,
         }
     }
 
+    pub(super) fn news(&self) -> News {
+        News {
+            age: self.age.clone(),
+        }
+    }
+
     /// Runs until its future is dropped.
-    pub(super) async fn run(self, client: Client) {
+    pub(super) async fn run(self, clients: Clients) {
         let routes = self.publish.subscribe();
         let mut saved = timeout(SAVED_AFTER, self.load()).await.ok().flatten();
         if let Some(last) = saved.take_if(|saved| saved.is_final) {
             self.publish.send_replace(last);
         }
-        tokio::join!(self.follow(&client), self.keep_saved(routes, saved));
+        let following = with_each_client(clients, |client| self.follow(client));
+        tokio::join!(following, self.keep_saved(routes, saved));
     }
 
     async fn load(&self) -> Option<Routes> {
@@ -74,7 +105,7 @@ impl Follower {
         })
     }
 
-    async fn follow(&self, client: &Client) {
+    async fn follow(&self, client: Client) {
         let mut filter = Filter {
             kinds: [
                 RecordKind::Service,
@@ -88,7 +119,12 @@ impl Follower {
         if self.role != InstanceRole::Primary {
             filter.kinds.extend([RecordKind::Node, RecordKind::Pin]);
         }
-        let (service, mut mirror) = (&self.service, client.mirror(&filter));
+        let watch = || {
+            let mirror = client.mirror(&filter);
+            *self.age.lock() = Some(Box::new(mirror.age()));
+            mirror
+        };
+        let (service, mut mirror) = (&self.service, watch());
         let (mut routes, mut early_until) = (Routes::default(), Instant::now());
         let mut is_first = true;
         loop {
@@ -113,7 +149,7 @@ impl Follower {
                         trying, and keeps its last routes meanwhile. If this lasts, check that Tenure's servers are \
                         reachable");
                     sleep(RETRY_AFTER).await;
-                    mirror = client.mirror(&filter);
+                    mirror = watch();
                     continue;
                 }
             }
@@ -197,7 +233,7 @@ impl Follower {
             let (file, now) = (self.file.clone(), routes.borrow_and_update().clone());
             if let Ok(Err(why)) = tokio::task::spawn_blocking(move || save(&file, &now)).await {
                 tracing::warn!(%why, "cannot save the proxy's routes for its next start. Clients are not \
-                    affected now. Check the disk of its state_dir");
+                    affected now. Check the disk of its proxy_dir");
             }
             let _never_closed = routes.changed().await;
         }
@@ -216,7 +252,6 @@ fn save(file: &Path, routes: &Routes) -> std::io::Result<()> {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::sync::Arc;
 
     use tenure_core::{
         Assignment, Endpoint, Epoch, Incarnation, Instance, Member, NodeId, Note, Policy,

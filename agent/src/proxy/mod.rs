@@ -3,7 +3,7 @@
 //!
 //! The proxies of a node run in a process of their own, `tenure proxy`. So a restart of the agent
 //! breaks no connection, and load on a proxy delays no heartbeat or fence. That process follows the
-//! servers itself, and needs nothing from the agent.
+//! servers itself, and needs the agent only for its first key.
 
 mod connection;
 mod dialer;
@@ -14,6 +14,7 @@ mod refusal;
 mod relay;
 mod report;
 mod routes;
+mod servers;
 #[cfg(test)]
 mod tests;
 
@@ -24,8 +25,7 @@ use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
-use tenure_client::Client;
-use tenure_core::{InstanceRole, ServiceName};
+use tenure_core::{Endpoint, InstanceRole, ServiceName};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -35,13 +35,14 @@ use crate::driver::net::prefetch_addresses;
 use crate::error::Error;
 use connection::Proxy;
 use dialer::Dialer;
-use follow::Follower;
+use follow::{Follower, News};
 use listener::Listener;
 pub use report::ProxyReport;
 pub(crate) use report::follow_reports;
 use routes::Routes;
+use servers::{ServerAccess, with_each_client};
 
-/// The control socket of the proxy process, in `state_dir`.
+/// The control socket of the proxy process, in `proxy_dir`.
 const SOCKET: &str = "proxy.sock";
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// How often the process tries again to start a proxy, for example because its address did not
@@ -51,7 +52,7 @@ const RETRY_EVERY: Duration = Duration::from_secs(1);
 const RESERVED_FILES: u64 = 256;
 
 /// A request to the proxy process of a node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProxyRequest {
     /// Changes nothing.
     Report,
@@ -62,16 +63,27 @@ pub enum ProxyRequest {
     /// Says that a service has left Tenure, so that its replicas confirm no barrier. The servers
     /// may be gone.
     Released(ServiceName),
+    /// Names the servers that the agent uses.
+    Servers(Vec<Endpoint>),
+    /// Gives it the text of its credentials file.
+    Key(String),
+}
+
+/// Leaves out the key.
+impl std::fmt::Debug for ProxyRequest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "ProxyRequest({:?})", std::mem::discriminant(self))
+    }
 }
 
 impl ProxyRequest {
-    /// Sends the request to the process with this `state_dir`. Returns the state of its proxies
+    /// Sends the request to the process with this `proxy_dir`. Returns the state of its proxies
     /// before the request.
     ///
     /// # Errors
     /// As for [`control::call`]. A retry is safe.
-    pub async fn send(self, state_dir: &Path) -> io::Result<Vec<ProxyReport>> {
-        let (reports, _) = control::call(&state_dir.join(SOCKET), &self, ANSWER_WITHIN).await?;
+    pub async fn send(self, proxy_dir: &Path) -> io::Result<Vec<ProxyReport>> {
+        let (reports, _) = control::call(&proxy_dir.join(SOCKET), &self, ANSWER_WITHIN).await?;
         Ok(reports)
     }
 }
@@ -79,7 +91,7 @@ impl ProxyRequest {
 /// The proxies of one node, on the present tokio runtime. Dropping this resets their connections.
 pub struct Proxies {
     config: AgentConfig,
-    client: Client,
+    servers: ServerAccess,
     control: ControlSocket<ProxyRequest>,
     dialer: Arc<Dialer>,
     running: Vec<Running>,
@@ -94,6 +106,7 @@ struct Running {
     inherited: toml::Table,
     proxy: Arc<Proxy>,
     routes: watch::Sender<Routes>,
+    news: News,
     accepting: JoinSet<()>,
     background: JoinSet<()>,
 }
@@ -103,13 +116,12 @@ impl Proxies {
     /// and tried again.
     ///
     /// # Errors
-    /// [`Error`] if another process runs them, or the credentials file cannot be used. A retry is
-    /// safe.
+    /// [`Error`] if another process runs them, or their directory cannot be used. A retry is safe.
     pub fn start(config: AgentConfig) -> Result<Self, Error> {
-        let path = config.state_dir.join(SOCKET);
+        let path = config.proxy_dir.join(SOCKET);
         let control = ControlSocket::bind(&path).map_err(|why| Error::control(&path, &why))?;
         let mut proxies = Self {
-            client: config.client()?,
+            servers: ServerAccess::new(&config),
             config: unpublished(config),
             control,
             dialer: Arc::default(),
@@ -133,7 +145,11 @@ impl Proxies {
                     continue;
                 }
             };
-            let running = self.running.iter().map(|running| running.proxy.report());
+            let running = self.running.iter().map(|running| ProxyReport {
+                has_key: self.servers.has_key(),
+                is_cut_off: running.news.are_stale(),
+                ..running.proxy.report()
+            });
             let reports = Vec::from_iter(running.chain(self.failed.clone()));
             caller.answer(&reports).await;
             match request {
@@ -149,6 +165,8 @@ impl Proxies {
                             .send_modify(|routes| *routes = routes.after_leaving());
                     }
                 }
+                ProxyRequest::Servers(servers) => self.servers.learn(&self.config, servers),
+                ProxyRequest::Key(text) => self.servers.take_key(&self.config, text).await,
                 ProxyRequest::Reload | ProxyRequest::Stop => return request,
             }
         }
@@ -157,7 +175,12 @@ impl Proxies {
     /// Starts the new proxies of a configuration, and drains those that it removes or changes. The
     /// others notice nothing.
     pub async fn reload(&mut self, config: AgentConfig) {
-        let config = unpublished(config);
+        let mut config = unpublished(config);
+        // The agent takes a new directory only at its next start, and must find this process.
+        config.proxy_dir.clone_from(&self.config.proxy_dir);
+        if config.servers != self.config.servers {
+            self.servers.connect(&config);
+        }
         // A service that has left takes its settings out of the file, but its proxy must go on.
         let is_outdated = |running: &mut Running| {
             !config.proxies.contains(&running.config)
@@ -229,14 +252,14 @@ impl Proxies {
         };
         let proxy = Proxy::new(limited, barriers, routes, self.dialer.clone());
         let (mut accepting, mut background) = (JoinSet::new(), JoinSet::new());
-        background
-            .spawn(Follower::new(&self.config, config, publish.clone()).run(self.client.clone()));
+        let follower = Follower::new(&self.config, config, publish.clone());
+        let news = follower.news();
+        background.spawn(follower.run(self.servers.clients()));
         background.spawn(proxy.clone().keep_testing());
         if config.role != InstanceRole::Peer {
-            background.spawn(prefetch_addresses(
-                self.client.clone(),
-                [config.service.clone()].into(),
-            ));
+            let service = config.service.clone();
+            let prefetch = move |client| prefetch_addresses(client, [service.clone()].into());
+            background.spawn(with_each_client(self.servers.clients(), prefetch));
         }
         accepting.spawn(proxy.clone().serve(listener));
         Ok(Running {
@@ -244,6 +267,7 @@ impl Proxies {
             inherited: self.config.inherited_by(config).unwrap_or_default(),
             proxy,
             routes: publish,
+            news,
             accepting,
             background,
         })

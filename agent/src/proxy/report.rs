@@ -10,6 +10,7 @@ use std::time::Duration;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use serde::{Deserialize, Serialize};
+use tenure_client::Client;
 use tenure_core::{Endpoint, InstanceRole, Millis, Note, ProxyStatus, ServiceName, buckets};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -20,6 +21,12 @@ use crate::config::ProxyConfig;
 /// How long a proxy must fail before that is reported. Clients wait through a shorter failure.
 pub(super) const REPORTED_AFTER: Duration = Duration::from_millis(1_500);
 const ASK_EVERY: Duration = Duration::from_millis(250);
+/// How long after its agent a proxy may find the servers again.
+const FOLLOWS_WITHIN: Duration = Duration::from_secs(3);
+/// Each key is an entry in the log, and may not be what a proxy lacks.
+const NEW_KEY_EVERY: Duration = Duration::from_secs(60);
+/// The proxy process is not trusted, and the servers end a session whose heartbeat is too large.
+const UNREACHABLE_MAX: usize = 16;
 
 /// The state of one proxy.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -35,6 +42,12 @@ pub struct ProxyReport {
     pub(crate) confirmed_ms: Option<Millis>,
     pub(crate) error: Option<String>,
     pub(crate) unreachable: Vec<Endpoint>,
+    /// Whether its process has a credentials file.
+    #[serde(default)]
+    pub(crate) has_key: bool,
+    /// Whether it has had no news from the servers for some seconds.
+    #[serde(default)]
+    pub(crate) is_cut_off: bool,
 }
 
 /// The counters of one proxy since it started.
@@ -111,6 +124,8 @@ impl ProxyReport {
             confirmed_ms: None,
             error: None,
             unreachable: Vec::new(),
+            has_key: false,
+            is_cut_off: false,
         }
     }
 
@@ -127,7 +142,61 @@ impl ProxyReport {
             listen: Note::truncated(&self.listen),
             confirmed: self.confirmed_ms,
             error: self.error.as_deref().map(Note::truncated),
-            unreachable: self.unreachable.clone(),
+            unreachable: Vec::from_iter(self.unreachable.iter().take(UNREACHABLE_MAX).cloned()),
+            is_cut_off: self.is_cut_off,
+        }
+    }
+}
+
+/// What the agent does for a proxy process that does not reach the servers.
+struct Guide {
+    proxy_dir: PathBuf,
+    client: Client,
+    /// Since when the agent has heard a leader, while a proxy was cut off.
+    cut_off_since: Option<Instant>,
+    key_given_at: Option<Instant>,
+}
+
+impl Guide {
+    /// Gives the process the agent's servers, and a new key if that is not enough. Returns whether
+    /// the servers are not to blame for a proxy that is cut off.
+    async fn help(&mut self, running: &[ProxyReport]) -> bool {
+        let cut_off = running.iter().find(|report| report.is_cut_off);
+        let Some(report) = cut_off.filter(|_| self.client.hears_leader()) else {
+            self.cut_off_since = None;
+            return false;
+        };
+        let servers = self
+            .client
+            .servers()
+            .into_iter()
+            .filter_map(|server| Endpoint::new(&server.api).ok());
+        let _asked_again = ProxyRequest::Servers(servers.collect())
+            .send(&self.proxy_dir)
+            .await;
+        let has_lasted =
+            self.cut_off_since.get_or_insert(Instant::now()).elapsed() >= FOLLOWS_WITHIN;
+        let is_due = self
+            .key_given_at
+            .is_none_or(|at| at.elapsed() >= NEW_KEY_EVERY);
+        if self.client.credentials().is_some() && is_due && (has_lasted || !report.has_key) {
+            self.give_key().await;
+        }
+        has_lasted
+    }
+
+    async fn give_key(&mut self) {
+        match self.client.access().key_for_proxies().await {
+            Ok(text) => {
+                self.key_given_at = Some(Instant::now());
+                let _reported_as_cut_off = ProxyRequest::Key(text).send(&self.proxy_dir).await;
+            }
+            Err(why) => {
+                if !why.is_retryable() && !why.may_have_happened() {
+                    self.key_given_at = Some(Instant::now());
+                }
+                tracing::warn!(%why, "cannot get a key for the proxies; the agent keeps trying");
+            }
         }
     }
 }
@@ -135,14 +204,21 @@ impl ProxyReport {
 /// Has the proxy process read the agent's file again, and then publishes a report for each of the
 /// `configured` proxies.
 pub(crate) async fn follow_reports(
-    state_dir: PathBuf,
+    proxy_dir: PathBuf,
+    client: Client,
     configured: Vec<ProxyConfig>,
     publish: watch::Sender<Vec<ProxyReport>>,
 ) {
-    let _reads_it_when_it_starts = ProxyRequest::Reload.send(&state_dir).await;
+    let _reads_it_when_it_starts = ProxyRequest::Reload.send(&proxy_dir).await;
     let mut complete_at = Instant::now();
+    let mut guide = Guide {
+        proxy_dir: proxy_dir.clone(),
+        client,
+        cut_off_since: None,
+        key_given_at: None,
+    };
     while !configured.is_empty() {
-        let (running, why) = match ProxyRequest::Report.send(&state_dir).await {
+        let (mut running, why) = match ProxyRequest::Report.send(&proxy_dir).await {
             Ok(running) => (
                 running,
                 "the proxy process has not started it. See the log of tenure-proxy".to_owned(),
@@ -154,6 +230,11 @@ pub(crate) async fn follow_reports(
                 ),
             ),
         };
+        if !guide.help(&running).await {
+            running
+                .iter_mut()
+                .for_each(|report| report.is_cut_off = false);
+        }
         let find = |config: &ProxyConfig| {
             running
                 .iter()
@@ -171,5 +252,28 @@ pub(crate) async fn follow_reports(
             .map(|config| find(config).cloned().unwrap_or_else(|| missing(config)));
         publish.send_replace(reports.collect());
         sleep(ASK_EVERY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_report_of_the_proxy_process_makes_a_heartbeat_invalid() {
+        let long = "x".repeat(100_000);
+        let report = ProxyReport {
+            listen: long.clone(),
+            error: Some(long),
+            unreachable: vec![Endpoint::new("10.0.0.1:6379").expect("an address"); 5_000],
+            service: ServiceName::new("cache").expect("a name"),
+            role: InstanceRole::Primary,
+            counters: Counters::default(),
+            confirmed_ms: None,
+            has_key: true,
+            is_cut_off: false,
+        };
+        let sent = tenure_proto::v1::ProxyStatus::from(&report.status());
+        ProxyStatus::try_from(sent).expect("accepted by a server");
     }
 }

@@ -45,7 +45,15 @@ impl Access {
     pub fn keep_credentials(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut pause = ASK_EVERY;
-            while self.shared.options.credentials.is_some() {
+            let mut listed = None;
+            while let Some(credentials) = &self.shared.options.credentials {
+                // After a restore with a new CA, only `tenure join --again` tells of the new
+                // server.
+                let now = credentials.servers();
+                if let Some(before) = listed.replace(now.clone()) {
+                    let new = now.iter().filter(|api| !before.contains(api));
+                    new.for_each(|api| self.shared.introduce(api));
+                }
                 match self.renew_and_pace(false, &mut pause).await {
                     Ok(true) => tracing::info!("renewed the key in the credentials file"),
                     Ok(false) => {}
@@ -90,6 +98,22 @@ impl Access {
                 self.confirm().await?;
             }
             Ok(has_old_key)
+        })
+    }
+
+    /// Gets a new key for the proxies of this client's node, and returns the text of their
+    /// credentials file. That key may only read the topology, and their earlier one ends.
+    ///
+    /// # Errors
+    /// A refusal unless the client is a node. A retry is safe.
+    pub fn key_for_proxies(&self) -> BoxFuture<'_, Result<String, Error>> {
+        Box::pin(async move {
+            let key = PrivateKey::generate().map_err(local)?;
+            let request = v1::KeyProxyRequest {
+                public_key: key.public().into_point().into(),
+            };
+            let issued = self.ask(Repeat::Harmless, request).await?;
+            Ok(issued.into_file(key).text())
         })
     }
 

@@ -41,7 +41,7 @@ pub enum RegistrationProblem {
     Erased,
     /// Another process has joined as the same node.
     #[error(
-        "another agent has joined as node {} (incarnation {}, this one is {own}). Two agents have the same \
+        "another agent has joined as node {} (incarnation {:#}, this one is {own:#}). Two agents have the same \
          node name, so give each its own", node.name, node.incarnation
     )]
     Displaced {
@@ -68,7 +68,7 @@ pub enum RegistrationProblem {
     #[error(
         "this node has joined the servers of another restore, and these servers cannot take it back. If this lasts, \
          decide which servers should stay. To keep these, stop the others, and run \
-         `tenure cluster confirm-recovery --after-era {}`",
+         `tenure recover --after-era {}`",
         .0.0
     )]
     JoinedLaterRestore(Era),

@@ -444,7 +444,7 @@ async fn own_address(client: &Client) -> Result<IpAddr, NodeError> {
 }
 
 async fn listen(client: &Client, address: SocketAddr) -> Result<PledgeListener, NodeError> {
-    let listener = pledge::serve_for(address, client).await;
+    let listener = pledge::serve_for(address, client, "").await;
     listener.map_err(|why| {
         NodeError::Invalid(format!(
             "cannot listen at {address} for pledge requests from other nodes: {why}. Choose a free port on one of this \

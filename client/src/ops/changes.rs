@@ -488,27 +488,6 @@ impl Ops {
         end.timestamp(admin.raft_status(crate::Target::Id(leader)).await?.clock)
     }
 
-    /// Gives an admin's word where a recovery has no proof. With `after`, the cluster also begins
-    /// an era above that one.
-    ///
-    /// # Errors
-    /// A reject if `after` is implausibly far ahead. A retry is safe.
-    pub async fn confirm_recovery(
-        &self,
-        after: Option<tenure_core::Era>,
-    ) -> Result<DoneView, Error> {
-        let era = self
-            .state(&[RecordKind::Settings], &[])
-            .await?
-            .settings()
-            .modified
-            .era();
-        let what =
-            "The recovery is confirmed. `tenure status` shows what is left to do.".to_owned();
-        self.execute(what, Command::ConfirmRecovery { era, after })
-            .await
-    }
-
     /// Pauses automatic failover and repair. The new pause replaces an old one of the same scope.
     pub async fn pause(
         &self,

@@ -377,7 +377,7 @@ impl Ops {
             if is_confirmed || Instant::now() >= until {
                 return found.ok_or_else(|| {
         not_found(format!(
-            "{service} has no receipt for epoch {epoch}. Run `tenure receipts {service}` to list its receipts, \
+            "{service} has no receipt for epoch {epoch:#}. Run `tenure receipts {service}` to list its receipts, \
              or `tenure explain {service}` to see whether a failover is blocked"
         ))
     });

@@ -117,7 +117,7 @@ impl Ops {
             RehearsalKind::Failover => "failed",
         };
         let headline = format!(
-            "{service} {verb} over from {} to {} (epoch {}).",
+            "{service} {verb} over from {} to {} (epoch {:#}).",
             view.from, view.to, view.epoch
         );
         view.summary.insert(0, headline);

@@ -13,8 +13,8 @@ use std::{
     time::Duration,
 };
 use tenure_core::{
-    Endpoint, Event, Filter, Grant, Heartbeat, Key, Member, Record, RecordKind, Revision, ServerId,
-    ServerStatus,
+    Endpoint, Era, Event, Filter, Grant, Heartbeat, Key, Member, NodeId, Record, RecordKind,
+    ServerId, ServerStatus,
 };
 use tokio::{
     sync::{mpsc, watch},
@@ -23,9 +23,6 @@ use tokio::{
 
 /// Maximum number of waiting grants from all servers. Beyond it, the streams of the servers wait.
 const GRANTS_MAX: usize = 64;
-
-/// How many replaced servers a member keeps trying.
-const FORMER_MAX: usize = 8;
 
 /// Delay before the servers are watched again after an error.
 const WATCH_AGAIN: Duration = Duration::from_secs(1);
@@ -36,6 +33,8 @@ const WATCH_AGAIN: Duration = Duration::from_secs(1);
 /// follow the list of servers when it changes. Dropping this value ends all sessions.
 #[derive(Debug)]
 pub struct Sessions {
+    client: Client,
+    node: NodeId,
     beats: watch::Sender<Option<Outgoing>>,
     route: Arc<Mutex<Route>>,
     grants: mpsc::Receiver<Grant>,
@@ -71,6 +70,8 @@ impl Sessions {
         let mut tasks = JoinSet::new();
         tasks.spawn(async move { Group::new(attending).run().await });
         Self {
+            client: client.clone(),
+            node: member.node,
             beats,
             route,
             grants,
@@ -85,6 +86,7 @@ impl Sessions {
     /// A peer with an interval above 1 s sends most heartbeats to the leader alone, while the
     /// leader answers each one.
     pub fn heartbeat(&self, beat: Heartbeat) {
+        *self.client.shared().heartbeat.lock() = (self.node, beat.allegiance());
         let only = self.route.lock().only(&beat, tokio::time::Instant::now());
         self.beats.send_replace(Some((Arc::new(beat), only)));
     }
@@ -108,9 +110,10 @@ struct Group {
     sessions: JoinSet<()>,
     held: BTreeMap<Endpoint, AbortHandle>,
     named: BTreeMap<ServerId, Endpoint>,
-    /// The addresses of the servers that a restore has replaced, for as long as the restored server
-    /// is alone. If that one is lost too, the next restore may run at any of them.
-    former: Vec<Endpoint>,
+    /// The era of the log that has named them.
+    era: Era,
+    /// Whether the sessions were last made to match that list.
+    is_settled: bool,
 }
 
 impl Group {
@@ -120,7 +123,8 @@ impl Group {
             sessions: JoinSet::new(),
             held: BTreeMap::new(),
             named: BTreeMap::new(),
-            former: Vec::new(),
+            era: Era(0),
+            is_settled: false,
         }
     }
 
@@ -144,17 +148,26 @@ impl Group {
             let _no_leader =
                 tokio::time::timeout(WATCH_AGAIN, self.attending.session_states.accepted()).await;
         }
+        let mut introduced = self.shared().introduced.subscribe();
+        introduced.mark_changed();
         loop {
             let mut watch = Watch::new(self.shared().clone(), &filter)
                 .unhurried()
                 .over(over.clone());
             let error = loop {
-                match watch.next().await {
-                    Ok(event) => self.take(event),
-                    Err(error) => break error,
+                tokio::select! {
+                    event = watch.next() => match event {
+                        Ok(event) => self.take(event),
+                        Err(error) => break error,
+                    },
+                    Ok(()) = introduced.changed() => {
+                        let more = introduced.borrow_and_update().clone();
+                        self.attend_also(more);
+                    }
                 }
             };
             tracing::warn!(%error, "cannot watch the list of servers; retrying");
+            self.attend_also(introduced.borrow_and_update().clone());
             tokio::time::sleep(WATCH_AGAIN).await;
         }
     }
@@ -163,7 +176,7 @@ impl Group {
         match event {
             WatchEvent::Snapshot { records, revision } => {
                 self.named.clear();
-                self.former = replaced_by_restore(&records, revision);
+                self.era = revision.era();
                 for record in records {
                     self.name(record);
                 }
@@ -177,6 +190,8 @@ impl Group {
                     }
                 }
             }
+            // The agent may have begun to follow this log since the list came.
+            WatchEvent::Progress { .. } if !self.is_settled => {}
             WatchEvent::Progress { .. }
             | WatchEvent::Compacted { .. }
             | WatchEvent::Interrupted { .. } => return,
@@ -184,18 +199,29 @@ impl Group {
         if self.named.is_empty() {
             return;
         }
-        if self.named.len() > 1 {
-            self.former.clear();
+        // R2: a restore that this agent does not follow must not cut it off from its leader.
+        let (_, allegiance) = *self.shared().heartbeat.lock();
+        self.is_settled = allegiance.mark.revision.era() == self.era;
+        if !self.is_settled {
+            return self.attend_also(Vec::from_iter(self.named.values().cloned()));
         }
         let named: Vec<(ServerId, Endpoint)> = self.named.clone().into_iter().collect();
-        let servers = &self.shared().servers;
-        servers.replace(&named);
-        let named: Vec<Arc<Server>> = named
-            .iter()
-            .filter_map(|(id, _)| servers.by_id(*id))
-            .chain(self.former.iter().map(|api| servers.visit(api)))
-            .collect();
-        self.attend(&named);
+        let shared = self.shared().clone();
+        shared.servers.replace(&named);
+        // If one of them calls again, that is news again.
+        shared.introduced.send_if_modified(|all| {
+            all.clear();
+            false
+        });
+        let servers = named.iter().filter_map(|(id, _)| shared.servers.by_id(*id));
+        self.attend(&Vec::from_iter(servers));
+    }
+
+    /// Opens sessions with these servers, and keeps all others.
+    fn attend_also(&mut self, more: Vec<Endpoint>) {
+        let all = BTreeSet::from_iter(self.held.keys().cloned().chain(more));
+        let servers = Vec::from_iter(all.iter().map(|api| self.shared().servers.visit(api)));
+        self.attend(&servers);
     }
 
     fn name(&mut self, record: Record) {
@@ -241,21 +267,4 @@ impl Group {
         }
         while self.sessions.try_join_next().is_some() {}
     }
-}
-
-/// The addresses of the servers that were removed before the era of `revision` began, the latest
-/// first.
-fn replaced_by_restore(records: &[Record], revision: Revision) -> Vec<Endpoint> {
-    let mut addresses = Vec::new();
-    for record in records.iter().rev() {
-        if let Record::Server(server) = record
-            && server.status == ServerStatus::Retired
-            && server.modified.era() < revision.era()
-            && !addresses.contains(&server.api)
-        {
-            addresses.push(server.api.clone());
-        }
-    }
-    addresses.truncate(FORMER_MAX);
-    addresses
 }

@@ -17,7 +17,7 @@ pub(crate) fn intention(service: &ServiceName, request: &StoreRequest) -> String
         StoreRequest::Reach { goal, aspect } => match (goal, aspect) {
             (_, Aspect::Position) => format!("read the replication position of {service}"),
             (Goal::Primary(goal), Aspect::Role) => {
-                format!("promote {service} to primary in epoch {}", goal.epoch)
+                format!("promote {service} to primary in epoch {:#}", goal.epoch)
             }
             (Goal::Primary(goal), Aspect::Pause) => match goal.pause {
                 Some(_) => format!("pause writes to {service}"),
@@ -27,7 +27,7 @@ pub(crate) fn intention(service: &ServiceName, request: &StoreRequest) -> String
                 format!("set which replicas may attach to {service}")
             }
             (Goal::Replica { epoch, primary, .. }, _) => {
-                format!("make {service} a replica of {primary} in epoch {epoch}")
+                format!("make {service} a replica of {primary} in epoch {epoch:#}")
             }
             (Goal::Idle, _) => format!("detach {service} from its primary"),
         },
@@ -45,7 +45,7 @@ pub(crate) fn outcome(service: &ServiceName, request: &StoreRequest, proof: &Pro
             format!("fenced {service}, so that it takes no writes; {at}")
         }
         StoreRequest::Rebuild(epoch) => format!(
-            "accepted an operator's order to replace the data of {service} by those of the primary of epoch {epoch}"
+            "accepted an operator's order to replace the data of {service} by those of the primary of epoch {epoch:#}"
         ),
         StoreRequest::Probe(primary) => {
             let answer = match proof.sees_primary {
@@ -58,7 +58,7 @@ pub(crate) fn outcome(service: &ServiceName, request: &StoreRequest, proof: &Pro
         StoreRequest::Reach { goal, aspect } => match (goal, aspect) {
             (_, Aspect::Position) => format!("read the replication position of {service}; {at}"),
             (Goal::Primary(goal), Aspect::Role) => {
-                format!("promoted {service} to primary in epoch {}", goal.epoch)
+                format!("promoted {service} to primary in epoch {:#}", goal.epoch)
             }
             (Goal::Primary(goal), Aspect::Pause) => match goal.pause {
                 Some(lasting) => format!("paused writes to {service} for at most {lasting}; {at}"),
@@ -70,7 +70,7 @@ pub(crate) fn outcome(service: &ServiceName, request: &StoreRequest, proof: &Pro
             }
             (Goal::Replica { epoch, primary, .. }, _) => {
                 let rejoin = rejoin(proof);
-                format!("made {service} a replica of {primary} in epoch {epoch}{rejoin}")
+                format!("made {service} a replica of {primary} in epoch {epoch:#}{rejoin}")
             }
             (Goal::Idle, _) => format!("detached {service} from its primary; {at}"),
         },

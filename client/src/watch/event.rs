@@ -141,7 +141,7 @@ impl Cursor {
         }
         if let Some(seen) = self.seen.filter(|seen| revision < *seen) {
             let why = format!(
-                "the server is at revision {revision}, but the watch has already seen {seen}, so the watch reconnects \
+                "the server is at revision {revision:#}, but the watch has already seen {seen:#}, so the watch reconnects \
                  by itself to find a server that has caught up"
             );
             return Err(StreamError::Elsewhere(why));

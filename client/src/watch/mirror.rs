@@ -17,6 +17,14 @@ impl Mirror {
         Self(Pair::new(shared, filter))
     }
 
+    /// Returns a function that tells how long ago a server with a quorum has vouched for the
+    /// records. It gives `Duration::MAX` before the first time, and is kept current by
+    /// [`Self::next`].
+    pub fn age(&self) -> impl Fn() -> std::time::Duration + Send + Sync + use<> {
+        let freshness = self.0.freshness();
+        move || freshness.age()
+    }
+
     /// Waits for an update, and returns all records. It waits for as long as no server answers. The
     /// same state may come twice. You may drop the future and call again.
     ///

@@ -178,7 +178,7 @@ fn permit(
     }
     let intent = |what: &str, why: &str| Intent {
         what: what.to_owned(),
-        why: format!("{why} (epoch {})", evidence.epoch),
+        why: format!("{why} (epoch {:#})", evidence.epoch),
         detail: String::new(),
     };
     let permission = |intent| RejoinPermission::new(intent, result, evidence.was_primary);

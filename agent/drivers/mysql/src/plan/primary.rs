@@ -183,7 +183,7 @@ pub(super) fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next
 fn reset(epoch: Epoch) -> Next<Step> {
     let intent = Intent {
         what: RESET.to_owned(),
-        why: format!("it has no data (epoch {epoch})"),
+        why: format!("it has no data (epoch {epoch:#})"),
         detail: String::new(),
     };
     Next::step(StepKind::Destructive(intent), Step::ResetToLead)

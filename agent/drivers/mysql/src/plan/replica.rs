@@ -78,7 +78,7 @@ fn attaching(
                 "removing its replication channel '{name}' from {}@{}:{}",
                 from.user, from.host, from.port
             ),
-            why: format!("a replica follows only its primary (epoch {epoch})"),
+            why: format!("a replica follows only its primary (epoch {epoch:#})"),
             detail: from.received.to_string(),
         };
         let step = Step::RemoveChannel(name.clone());

@@ -8,7 +8,7 @@ use super::Step;
 impl Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Promote { epoch, .. } => write!(f, "promoting Redis in epoch {epoch}"),
+            Self::Promote { epoch, .. } => write!(f, "promoting Redis in epoch {epoch:#}"),
             Self::Admit(_) => f.write_str("setting which replicas may attach"),
             Self::Pause(_) => f.write_str("pausing writes"),
             Self::Unpause => f.write_str("resuming writes"),
