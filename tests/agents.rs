@@ -311,7 +311,10 @@ fn a_nodes_incarnation_grows_although_the_servers_have_lost_its_last_join() {
         let advised = timeout(BOUND, problems.wait_for(|problems| *problems == advice)).await;
         drop(advised.expect("advice").expect("the registrar runs"));
 
-        ops.confirm_recovery(Some(Era(1))).await.expect("era 2");
+        let begin = tenure_core::recovery::RecoveryNeeds::in_era(Era(0)).next_era(Some(Era(1)));
+        ops.execute("", begin.expect("a command"))
+            .await
+            .expect("era 2");
         let registered = timeout(BOUND, registering).await;
         registered
             .expect("the servers take it back")

@@ -138,9 +138,9 @@ async fn serve(
     let ended = async {
         match ending {
             Ending::AsConfigured => {
-                let state_dir = handle.config().state_dir().to_owned();
+                let proxy_dir = handle.config().proxy_dir().to_owned();
                 let ended = handle.shut_down(HAND_OVER_WITHIN).await;
-                companions.stop(&state_dir).await;
+                companions.stop(&proxy_dir).await;
                 ended
             }
             Ending::Untouched => handle.stop().await,

@@ -165,3 +165,8 @@ pub fn pair(text: &str) -> Result<Pair, &'static str> {
 #[cfg(test)]
 #[path = "args_tests.rs"]
 mod tests;
+
+/// Reads an epoch as Tenure's messages give it.
+pub fn epoch(text: &str) -> Result<tenure_core::Epoch, &'static str> {
+    tenure_core::Epoch::of_argument(text).ok_or("expected a number, or ERA:NUMBER such as 1:3")
+}

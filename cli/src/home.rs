@@ -1,5 +1,6 @@
 //! Where this machine keeps the files of Tenure, and which credentials file a command uses.
 
+use crate::accounts::{Daemon, LocalUser};
 use crate::{args::Global, exit::CommandError};
 use std::{
     fs, io,
@@ -13,13 +14,15 @@ use tokio::time::{Instant, sleep};
 
 /// The configuration of root, and of the package's units.
 pub const SYSTEM_CONFIG: &str = "/etc/tenure";
+/// Belongs to root, and has a directory for each of the package's users.
+const SYSTEM_DATA: &str = "/var/lib/tenure";
 
 /// Who uses a file in [`Home::config`]. Both kinds belong to root, because root acts on what they
 /// say.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigUse {
-    /// The units read it, through its group.
-    Units,
+    /// This process reads it, through its group.
+    Unit(Daemon),
     /// `tenure adopt` has written it for what runs as root.
     Root,
 }
@@ -51,7 +54,7 @@ impl Home {
             },
             None => Self {
                 config: SYSTEM_CONFIG.into(),
-                data: "/var/lib/tenure".into(),
+                data: SYSTEM_DATA.into(),
             },
         }
     }
@@ -85,10 +88,33 @@ impl Home {
         self.config.join("agent.toml")
     }
 
-    /// The user that runs the server and the agent: the owner of the data directory. The packages
-    /// make that directory.
-    pub fn owner(&self) -> Option<u32> {
-        Some(self.data.metadata().ok()?.uid())
+    /// The user that runs a process: the package's own for it, or else the owner of the data
+    /// directory. None if that is root.
+    pub fn user_of(&self, daemon: Daemon) -> Option<LocalUser> {
+        let of_data = || {
+            let found = self.data.metadata().ok().filter(|found| found.uid() != 0)?;
+            Some(LocalUser {
+                uid: found.uid(),
+                gid: found.gid(),
+            })
+        };
+        let packaged = (self.data == Path::new(SYSTEM_DATA)).then(|| daemon.packaged_user());
+        packaged.flatten().or_else(of_data)
+    }
+
+    /// Whether each process has a user of its own.
+    pub fn has_separate_users(&self) -> bool {
+        self.user_of(Daemon::Server) != self.user_of(Daemon::Proxy)
+    }
+
+    /// The directories below which all must belong to one user, each with that user.
+    pub fn owned_directories(&self) -> Vec<(PathBuf, LocalUser)> {
+        if !self.has_separate_users() {
+            let owner = self.user_of(Daemon::Server);
+            return Vec::from_iter(owner.map(|owner| (self.data.clone(), owner)));
+        }
+        let own = |daemon: Daemon| Some((self.data.join(daemon.name()), self.user_of(daemon)?));
+        Daemon::ALL.into_iter().filter_map(own).collect()
     }
 
     /// The command that starts `server` or `agent` here. Started by hand as root, it would leave
@@ -117,19 +143,28 @@ impl Home {
     }
 
     pub fn is_of_units(&self) -> bool {
-        rustix::process::geteuid().is_root() && self.owner().is_some_and(|owner| owner != 0)
+        rustix::process::geteuid().is_root() && self.user_of(Daemon::Server).is_some()
     }
 
     /// The files in [`Self::config`] that Tenure's units or root rely on. There are none if the
     /// owner of the data has the configuration too, as with `TENURE_DIR`.
     pub fn config_files(&self) -> Vec<(PathBuf, ConfigUse)> {
+        let of_server = fs::read_to_string(self.server()).unwrap_or_default();
+        let of_proxies = tenure_agent::AgentConfig::load(&self.agent())
+            .map(|config| config.password_files_of_proxies(crate::drivers::STORES));
         let with_use = |path: PathBuf| {
             let name = path.file_name()?.to_str()?;
             let ends = |endings: &[&str]| endings.iter().any(|ending| name.ends_with(ending));
             // Behind a link, a password is in a place that the operator looks after.
             let is_password = ends(&[".password"]) && !path.is_symlink();
-            if path == self.server() || path == self.agent() || is_password {
-                return Some((path, ConfigUse::Units));
+            if path == self.server() || (is_password && of_server.contains(path.to_str()?)) {
+                return Some((path, ConfigUse::Unit(Daemon::Server)));
+            }
+            if path == self.agent() || (is_password && of_proxies.as_ref().ok()?.contains(&path)) {
+                return Some((path, ConfigUse::Unit(Daemon::Proxy)));
+            }
+            if is_password {
+                return Some((path, ConfigUse::Unit(Daemon::Agent)));
             }
             let is_of_helper =
                 crate::drivers::root_files().any(|ending| ends(&[&format!(".{ending}")]));
@@ -143,7 +178,7 @@ impl Home {
         entries.filter_map(|entry| with_use(entry.path())).collect()
     }
 
-    /// Gives the data that root has written to [`Self::owner`], and lets that user read the
+    /// Gives the data that root has written to the users of the processes, and lets each read its
     /// configuration. A person's credentials file stays private.
     ///
     /// # Errors
@@ -152,62 +187,43 @@ impl Home {
         if !self.is_of_units() {
             return Ok(());
         }
-        let failed = |why: &dyn std::fmt::Display| {
+        let failed = |path: &Path, why: io::Error| {
             CommandError::local(format!(
-                "the files were written, but the owner of {} cannot use them yet ({why}). Run `tenure check`",
-                self.data.display()
+                "the files were written, but Tenure's processes cannot use them yet ({}). Run `tenure check`",
+                tenure_host::secret::named(path, &why)
             ))
         };
-        for (file, _) in self
-            .config_files()
-            .iter()
-            .filter(|(_, used_by)| *used_by == ConfigUse::Units)
-        {
-            self.share(file)
-                .map_err(|why| failed(&tenure_host::secret::named(file, &why)))?;
+        for (file, used_by) in self.config_files() {
+            if let ConfigUse::Unit(daemon) = used_by
+                && let Some(reader) = self.user_of(daemon)
+            {
+                share(&file, reader).map_err(|why| failed(&file, why))?;
+            }
         }
-        // The owner may swap a directory for a link meanwhile. `find` does not follow it, and a
-        // walk of our own would. A hard link may be any file of root, and root follows only its own
-        // symbolic links.
-        let mut find = std::process::Command::new("find");
-        find.env("PATH", "/usr/bin:/bin")
-            .current_dir("/")
-            .arg("-H")
-            .arg(&self.data);
-        find.args("-ignore_readdir_race -uid 0 ( -type d -o ! -type l -links 1 )".split(' '));
-        find.args("-execdir chown -h --from=0 --reference".split(' '))
-            .arg(&self.data);
-        match find.args(["{}", "+"]).status() {
-            Ok(status) if status.success() => Ok(()),
-            Ok(status) => Err(failed(&status)),
-            Err(why) => Err(failed(&why)),
+        for (directory, owner) in self.owned_directories() {
+            give_away(&directory, owner).map_err(|why| failed(&directory, why))?;
         }
+        Ok(())
     }
 
-    /// Root's commands go by the paths and passwords in these files. So the units may only read
-    /// them.
-    fn share(&self, path: &Path) -> io::Result<()> {
-        let file = tenure_host::pinned::open(path)?;
-        fchown(&file, Some(0), Some(self.data.metadata()?.gid()))?;
-        file.set_permissions(fs::Permissions::from_mode(0o640))
-    }
-
-    /// If `directory` is among the data of [`Self::owner`], root has only that user's rights until
-    /// the result is dropped. Otherwise any link that the user has put there would lead root
-    /// astray.
-    pub fn act_as_owner(&self, directory: &Path) -> Result<Option<ActingAsOwner>, CommandError> {
-        if !self.is_of_units() || !directory.starts_with(&self.data) {
+    /// If `directory` is among the data of the processes, root has only the rights of the server's
+    /// user until the result is dropped. Otherwise any link that the user has put there would lead
+    /// root astray.
+    pub fn act_as_server(&self, directory: &Path) -> Result<Option<ActingAsOwner>, CommandError> {
+        let is_needed = self.is_of_units() && directory.starts_with(&self.data);
+        let Some(server) = self.user_of(Daemon::Server).filter(|_| is_needed) else {
             return Ok(None);
+        };
+        // The user cannot make its own directory, and an operator may have deleted it.
+        let own = self.data.join(Daemon::Server.name());
+        if self.has_separate_users() {
+            tenure_host::durable::create_private_directory(&own).map_err(CommandError::local)?;
         }
         self.hand_over()?;
-        let acting = self
-            .data
-            .metadata()
-            .and_then(|owner| ActingAsOwner::begin(&owner));
-        acting.map(Some).map_err(|why| {
+        ActingAsOwner::begin(server).map(Some).map_err(|why| {
             CommandError::local(format!(
                 "cannot act as the owner of {}: {why}",
-                self.data.display()
+                own.display()
             ))
         })
     }
@@ -234,6 +250,33 @@ impl Home {
     }
 }
 
+/// Root's commands go by the paths and passwords in these files. So the units may only read them.
+fn share(path: &Path, reader: LocalUser) -> io::Result<()> {
+    let file = tenure_host::pinned::open(path)?;
+    fchown(&file, Some(0), Some(reader.gid))?;
+    file.set_permissions(fs::Permissions::from_mode(0o640))
+}
+
+/// Gives what root owns in `directory` to `owner`.
+///
+/// The owner may swap a directory for a link meanwhile. `find` does not follow it, and a walk of
+/// our own would. A hard link may be any file of root, and root follows only its own symbolic
+/// links.
+fn give_away(directory: &Path, LocalUser { uid, gid }: LocalUser) -> io::Result<()> {
+    if !directory.exists() {
+        return Ok(());
+    }
+    let mut find = std::process::Command::new("find");
+    find.env("PATH", "/usr/bin:/bin").current_dir("/");
+    find.arg("-H").arg(directory);
+    find.args("-ignore_readdir_race -uid 0 ( -type d -o ! -type l -links 1 )".split(' '));
+    find.args("-execdir chown -h --from=0".split(' '));
+    match find.args([&format!("+{uid}:+{gid}"), "{}", "+"]).status()? {
+        status if status.success() => Ok(()),
+        status => Err(io::Error::other(status.to_string())),
+    }
+}
+
 /// While this exists, all threads have the rights of another user.
 pub struct ActingAsOwner {
     /// The group to return to.
@@ -242,15 +285,15 @@ pub struct ActingAsOwner {
 
 #[expect(unsafe_code, reason = "rustix changes the user of only one thread")]
 impl ActingAsOwner {
-    fn begin(owner: &fs::Metadata) -> io::Result<Self> {
+    fn begin(owner: LocalUser) -> io::Result<Self> {
         let acting = Self {
             group: rustix::process::getegid().as_raw(),
         };
         // SAFETY: An empty list of groups is not read, and the other calls take only numbers.
         let has_changed = unsafe {
             libc::setgroups(0, std::ptr::null()) == 0
-                && libc::setegid(owner.gid()) == 0
-                && libc::seteuid(owner.uid()) == 0
+                && libc::setegid(owner.gid) == 0
+                && libc::seteuid(owner.uid) == 0
         };
         if has_changed {
             Ok(acting)

@@ -3,6 +3,7 @@
 //! Cargo compiles a binary only after all its dependencies are done. As a library, this code
 //! compiles beside the server.
 
+mod accounts;
 mod adoption;
 mod agent;
 mod agent_file;

@@ -9,7 +9,6 @@ use crate::{
     drivers::Database,
 };
 use std::{
-    fs,
     net::{SocketAddr, UdpSocket},
     time::Duration,
 };
@@ -155,10 +154,6 @@ fn id_of(name: &str) -> Option<u32> {
 
 /// The name and the id of each local user.
 fn accounts() -> Vec<(String, u32)> {
-    let account = |line: &str| {
-        let mut fields = line.split(':');
-        Some((fields.next()?.to_owned(), fields.nth(1)?.parse().ok()?))
-    };
-    let text = fs::read_to_string("/etc/passwd").unwrap_or_default();
-    text.lines().filter_map(account).collect()
+    let all = crate::accounts::local_users().into_iter();
+    all.map(|(name, user)| (name, user.uid)).collect()
 }

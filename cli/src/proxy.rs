@@ -2,14 +2,14 @@
 
 use crate::daemon::{self, DaemonArgs};
 use crate::{
-    agent,
+    drivers::STORES,
     exit::{CommandError, Exit},
     home::{ConfigArgs, Home},
     signals,
 };
 use clap::Args;
 use std::{path::Path, time::Duration};
-use tenure_agent::{Proxies, ProxyRequest};
+use tenure_agent::{AgentConfig, AgentConfigError, Proxies, ProxyRequest};
 
 /// The proxies use half of the cores, up to this number. The database needs the others.
 const THREADS_MAX: usize = 8;
@@ -42,10 +42,14 @@ pub fn threads() -> usize {
     (cores / 2).clamp(1, THREADS_MAX)
 }
 
+fn load(file: &Path) -> Result<AgentConfig, AgentConfigError> {
+    AgentConfig::load(file)?.with_barriers_of(STORES)
+}
+
 pub async fn run(args: ProxyArgs, json: bool) -> Result<Exit, CommandError> {
     let _log = args.daemon.take_up(json)?;
     let file = args.config.file(Home::find().agent())?;
-    let config = agent::load(&file).map_err(CommandError::invalid)?;
+    let config = load(&file).map_err(CommandError::invalid)?;
     if args.config.check {
         return Ok(Exit::Ok);
     }
@@ -54,7 +58,7 @@ pub async fn run(args: ProxyArgs, json: bool) -> Result<Exit, CommandError> {
     // An operator may send the agent's signal for an upgrade to every process with this program's
     // name.
     let _ignored = signals::Upgrade::new()?;
-    let state_dir = config.state_dir().to_owned();
+    let proxy_dir = config.proxy_dir().to_owned();
     let mut proxies = Proxies::start(config).map_err(CommandError::fatal)?;
     daemon::ready();
     // On a task, so that it starves together with the connections.
@@ -66,10 +70,10 @@ pub async fn run(args: ProxyArgs, json: bool) -> Result<Exit, CommandError> {
             },
             () = reload.next() => {}
             _ = stop.next() => break,
-            () = until_deleted(&state_dir) => break,
+            () = until_deleted(&proxy_dir) => break,
         }
         let file = file.clone();
-        match tokio::task::spawn_blocking(move || agent::load(&file))
+        match tokio::task::spawn_blocking(move || load(&file))
             .await
             .map_err(CommandError::fatal)?
         {
@@ -85,8 +89,8 @@ pub async fn run(args: ProxyArgs, json: bool) -> Result<Exit, CommandError> {
 }
 
 /// Without its socket, no agent could ever reach this process again, or replace it.
-async fn until_deleted(state_dir: &Path) {
-    while tokio::fs::try_exists(state_dir).await.unwrap_or(true) {
+async fn until_deleted(proxy_dir: &Path) {
+    while tokio::fs::try_exists(proxy_dir).await.unwrap_or(true) {
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }

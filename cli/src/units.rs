@@ -1,6 +1,7 @@
 //! The systemd units of the package, and the rights that `tenure adopt` gives them for one
 //! database.
 
+use crate::accounts::Daemon;
 use crate::own_file::{PRIVATE, PUBLIC, write_own};
 use crate::{
     drivers::{self, HELPER_FILE},
@@ -24,7 +25,7 @@ const HEADING: &str = "# Written by `tenure adopt`, and removed by `tenure servi
 /// Proof that this is root, on a machine where systemd runs the package.
 #[derive(Debug, Clone, Copy)]
 pub struct Units {
-    /// The user as which the units run.
+    /// The user as which the agent runs.
     user: u32,
 }
 
@@ -39,7 +40,7 @@ impl Units {
             .iter()
             .all(|path| Path::new(path).exists());
         is_packaged.then_some(Self {
-            user: home.owner()?,
+            user: home.user_of(Daemon::Agent)?.uid,
         })
     }
 
@@ -138,14 +139,20 @@ impl Units {
         )
     }
 
-    /// Lets the agent and the proxy read files that the operator has named, through the groups of
-    /// the files and of their directories. Returns whether the two need a restart for that.
+    /// Lets processes read files that the operator has named, through the groups of the files and
+    /// of their directories. Returns whether they need a restart for that.
     pub fn grant_reading(
         self,
         service: &ServiceName,
         files: &[&Path],
+        readers: &[Daemon],
     ) -> Result<bool, CommandError> {
         let mut groups = BTreeSet::new();
+        // With one of these groups, a process could read the secrets of another.
+        let own = [Daemon::Server, Daemon::Agent]
+            .into_iter()
+            .filter_map(Daemon::packaged_user);
+        let closed = Vec::from_iter(own.map(|user| user.gid).chain([0]));
         for file in files {
             let path = file.canonicalize().map_err(CommandError::local)?;
             if ["/root", "/home", "/tmp"]
@@ -160,10 +167,12 @@ impl Units {
             for step in path.ancestors().chain(file.ancestors()) {
                 let found = step.metadata().map_err(CommandError::local)?;
                 let for_others = if found.is_dir() { 0o001 } else { 0o004 };
-                if found.mode() & for_others != 0 || found.uid() == self.user {
+                if found.mode() & for_others != 0
+                    || (found.uid() == self.user && readers == [Daemon::Agent])
+                {
                     continue;
                 }
-                if found.gid() == 0 || found.mode() & (for_others << 3) == 0 {
+                if closed.contains(&found.gid()) || found.mode() & (for_others << 3) == 0 {
                     return Err(CommandError::invalid(format!(
                         "the agent would be unable to read {0}. Give it the group of the database, and run `chmod g+rX {0}`",
                         step.display()
@@ -180,8 +189,9 @@ impl Units {
             wording::join(&Vec::from_iter(groups), " ")
         );
         let mut changed = false;
-        for unit in ["tenure-agent.service", "tenure-proxy.service"] {
-            changed |= self.named_drop_in(unit, &tls_drop_in_name(service), &text)?;
+        for reader in readers {
+            let unit = format!("tenure-{}.service", reader.name());
+            changed |= self.named_drop_in(&unit, &tls_drop_in_name(service), &text)?;
         }
         Ok(changed)
     }

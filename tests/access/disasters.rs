@@ -13,7 +13,8 @@ const KILL_SERVER: &str = "kill -9 %'tenure server'; wait %'tenure server' || tr
 const START_SERVER: &str = "tenure server >> server.log 2>&1 &";
 
 fn section(heading: &str) -> &'static str {
-    let mut all = include_str!("../../docs/guides/disaster-recovery.md").split("\n## ");
+    let page = include_str!("../../docs/guides/disaster-recovery.md");
+    let mut all = page.split("\n## ").flat_map(|part| part.split("\n### "));
     all.find(|section| section.starts_with(heading))
         .expect("the heading")
 }
@@ -91,7 +92,7 @@ async fn fails_over(deployment: &mut Deployment) -> String {
     deployment
         .paste(
             [1],
-            "until tenure primary redis-server | grep -E 'epoch [0-9]+000000 '; do sleep 0.1; done",
+            "until tenure primary redis-server | grep -E 'epoch [0-9]+000001 .*epoch 1 of era'; do sleep 0.1; done",
         )
         .await;
     deployment.paste([3], "until [ \"$(redis-cli -h 10.0.0.3 -p 6380 GET writes)\" -ge $(grep -c '^[0-9]' written) ]; do sleep 0.1; done").await;
@@ -112,12 +113,19 @@ async fn a_survivor_goes_on_alone() {
     deployment
         .paste(
             [1],
-            "tenure cluster may-stop --id 1 && exit; tenure restore tenure.backup --yes && exit",
+            "tenure cluster may-stop --id 1 && exit; tenure recover tenure.backup --yes && exit
+            tenure recover --gone db-2 --yes > said 2>&1; grep 'db-2 is not declared gone' said",
         )
         .await;
     deployment.paste([2], KILL_SERVER).await;
+    deployment
+        .paste(
+            [1],
+            "until tenure --stale service list 2>&1 | grep 'from server 1'; do sleep 0.1; done",
+        )
+        .await;
     let began = Instant::now();
-    deployment.follow(section("Most servers are lost")).await;
+    deployment.follow(section("Without the packages")).await;
     is_undisturbed(&mut deployment).await;
     println!("in control after {:.1?}", began.elapsed());
     deployment.follow(section("Add two servers")).await;
@@ -150,7 +158,7 @@ async fn a_backup_from_before_a_move_disturbs_no_client_and_old_servers_stop() {
         "tenure.backup",
         "tenure.backup --passphrase-file wrong",
     ] {
-        deployment.paste([1], &format!("tenure restore {source} --address 10.0.0.1 --yes && exit; test ! -e server -a ! -e server.toml")).await;
+        deployment.paste([1], &format!("tenure recover {source} --address 10.0.0.1 --yes && exit; test ! -e server -a ! -e server.toml")).await;
     }
     let began = Instant::now();
     deployment.follow(section("All servers are lost")).await;
@@ -184,26 +192,123 @@ async fn a_backup_from_before_a_move_disturbs_no_client_and_old_servers_stop() {
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
-async fn an_operator_ends_a_roll_call_whose_primary_is_gone() {
+async fn one_survivor_of_three_becomes_the_primary_and_a_machine_that_returns_is_left_alone() {
     let mut deployment = deployment().await;
     deployment.paste([1], "redis-cli -h 10.0.0.1 -p 6380 SET last word; tenure switchover redis-server --to db-2; tenure status --wait").await;
+    deployment.paste(2..=3, KILL_SERVER).await;
+    deployment
+        .paste(2..=3, "kill -9 %'tenure agent' $(cat redis.pid)")
+        .await;
+    deployment.follow(section("Without the packages")).await;
+    deployment
+        .paste([1], "redis-cli -h 10.0.0.1 -p 6379 GET last | grep word; tenure status --json | grep -c node-gone || true")
+        .await;
+    deployment
+        .paste([3], "tenure agent >> agent.log 2>&1 &")
+        .await;
+    deployment
+        .paste([1], "until tenure status | grep 'db-3 was declared gone in a recovery, but'; do sleep 0.1; done; tenure recover --yes")
+        .await;
+    let screen = deployment.read(1, "screen");
+    for words in [
+        "db-2, last known as the primary of redis-server: MISSING",
+        "Promoted db-1",
+        "On the machine that replaces db-3",
+        "The cluster takes back db-3",
+    ] {
+        says(&screen, words);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn agents_and_proxies_find_a_server_at_an_address_that_they_never_knew() {
+    let mut deployment = deployment().await;
+    move_and_write(&mut deployment).await;
     deployment.paste(1..=3, KILL_SERVER).await;
     deployment
-        .paste([2], "kill -9 %'tenure agent' $(cat redis.pid)")
+        .paste([1], "rm -r server server.toml credentials.pem")
         .await;
-    deployment.follow(section("All servers are lost")).await;
+    let elsewhere =
+        section("All servers are lost").replace("10.0.0.1 --yes", "10.0.0.1 --port 7500 --yes");
+    deployment.follow(&elsewhere).await;
+    is_undisturbed(&mut deployment).await;
+    fails_over(&mut deployment).await;
+}
+
+/// Machines that are frozen look like ones that are cut off.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_false_word_displaces_no_living_cluster_and_both_say_so() {
+    let mut deployment = deployment().await;
     deployment
         .paste(
             [1],
-            "until tenure explain redis-server | grep 'primary, and db-2 has not answered'; do sleep 0.1; done",
+            "tenure switchover redis-server --to db-2; tenure status --wait; rm credentials.pem",
+        )
+        .await;
+    deployment
+        .paste(2..=3, "kill -STOP %'tenure server' %'tenure agent'")
+        .await;
+    let falsely = section("Without the packages").replace("--yes", "--yes --gone db-2 --gone db-3");
+    deployment.follow(&falsely).await;
+    deployment
+        .paste(2..=3, "kill -CONT %'tenure server' %'tenure agent'")
+        .await;
+    deployment
+        .paste(1..=2, "until tenure status | grep 'CRITICAL .two-clusters'; do sleep 0.1; done; tenure recover --yes && exit")
+        .await;
+    deployment
+        .paste(
+            [3],
+            "until redis-cli -e -h 10.0.0.3 -p 6380 SET living on; do sleep 0.1; done
+            test -z \"$(redis-cli -h 10.0.0.1 -p 6379 GET living)\"",
+        )
+        .await;
+    deployment.paste([1], KILL_SERVER).await;
+    // The restored cluster has promoted db-1, so its epoch is the later one.
+    deployment
+        .paste(
+            [2],
+            "tenure recover --yes || true; tenure status | grep -F '[log-outdated]'
+            tenure service reseed redis-server --from db-3 --accept-loss",
         )
         .await;
     deployment
         .paste(
             [1],
-            "{ tenure failover redis-server --fenced 2>&1 || true; } | grep no-write-acks
-        tenure service reseed redis-server --from db-1 --accept-loss --fenced
-        redis-cli -h 10.0.0.1 -p 6380 GET last | grep word",
+            "until redis-cli -h 10.0.0.1 -p 6379 GET living | grep on; do sleep 0.1; done",
+        )
+        .await;
+    deployment
+        .paste(
+            [1],
+            "until redis-cli -e -h 10.0.0.1 -p 6380 SET living again; do sleep 0.1; done",
+        )
+        .await;
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn the_key_of_the_proxies_only_reads_and_a_proxy_without_one_is_reported() {
+    let mut deployment = deployment().await;
+    let refused = "export TENURE_CREDENTIALS=agent/proxies/credentials.pem; tenure primary redis-server
+        for words in 'switchover redis-server' history 'pause --cluster --reason x' 'node set db-3 weight=1' 'invite node'; do
+            { tenure $words 2>&1 || true; } | grep 'needs the role'
+        done; unset TENURE_CREDENTIALS";
+    deployment.paste([3], refused).await;
+    deployment
+        .paste(
+            [3],
+            "rm agent/proxies/credentials.pem; pkill -9 -f \"^[^ ]*tenure proxy --config $PWD/\"
+            until [ -e agent/proxies/credentials.pem ]; do sleep 0.1; done",
+        )
+        .await;
+    deployment
+        .paste(
+            [1],
+            "tenure access revoke user proxy-of-node-3
+            until tenure status | grep -F '[proxy-failing]'; do sleep 0.1; done",
         )
         .await;
 }
@@ -301,7 +406,7 @@ async fn a_topology_file_is_enough() {
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
-async fn servers_that_all_went_back_recover_by_themselves() {
+async fn servers_that_all_went_back_wait_for_an_operator() {
     let mut deployment = deployment().await;
     deployment
         .paste(1..=3, &format!("{KILL_SERVER}; cp -a server snapshot"))
@@ -317,9 +422,12 @@ async fn servers_that_all_went_back_recover_by_themselves() {
     )
     .await;
     deployment.paste(1..=3, START_SERVER).await;
+    deployment
+        .paste([1], "until tenure status | grep -F '[log-outdated]'; do sleep 0.1; done; tenure recover --yes")
+        .await;
     is_undisturbed(&mut deployment).await;
     deployment
-        .paste([1], "tenure status | grep -F '[recovery-unconfirmed]'; tenure history | grep 'era 1'; tenure cluster confirm-recovery; tenure status --wait")
+        .paste([1], "tenure history | grep 'era 1'; tenure status --wait")
         .await;
     fails_over(&mut deployment).await;
 }
@@ -345,7 +453,7 @@ async fn scheduled_backups_are_kept_and_a_missing_one_is_a_warning() {
     deployment
         .paste(
             [1],
-            &format!("old=$(ls backups/*.backup); tenure restore --yes; {START_SERVER}"),
+            &format!("old=$(ls backups/*.backup); tenure recover --yes; {START_SERVER}"),
         )
         .await;
     deployment.paste([1], "until new=$(ls backups/*.backup | grep -vF \"$old\" | head -1); [ -n \"$new\" ]; do sleep 0.1; done").await;

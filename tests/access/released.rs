@@ -158,7 +158,7 @@ async fn a_server_an_agent_and_its_storage_nodes_go_on_with_released_files() {
 #[ignore = "starts processes"]
 async fn a_released_backup_is_restored() {
     let restore = r"rm -r server server.toml
-        tenure restore cluster.backup --passphrase-file password --address 10.0.0.1 --yes
+        tenure recover cluster.backup --passphrase-file password --address 10.0.0.1 --yes
         tenure server > server.log 2>&1 &
         until tenure --credentials credentials.pem cluster export > restored.toml; do sleep 0.05; done
         grep '^.nodes.db-1' restored.toml; [ $(grep -c '^instances.db-1' restored.toml) = 4 ]";

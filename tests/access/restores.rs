@@ -125,7 +125,7 @@ fn no_stolen_key_gains_anything_before_during_or_after_a_restore() {
 
         server.daemon = None;
         says(
-            server.run(&format!("restore {source} --yes --json")).await,
+            server.run(&format!("recover {source} --yes --json")).await,
             "user late (reader)",
         );
         server.start("server");
@@ -147,7 +147,7 @@ fn no_stolen_key_gains_anything_before_during_or_after_a_restore() {
             "join token",
         );
 
-        server.run("cluster confirm-recovery").await;
+        let _liars_remain = server.try_run("recover --yes --gone web-1").await;
         goes_away(&server, "[restore-waiting]").await;
         gain_nothing(&server, &stolen, Era(1)).await;
         assert!(!works(&old).await && works(&late).await);
@@ -254,11 +254,15 @@ async fn gain_nothing(server: &Machine, stolen: &Stolen, era: Era) {
                 .await,
             "needs the role admin",
         );
-        let confirm = Command::ConfirmRecovery {
-            era,
-            after: Some(Era(90)),
-        };
-        refused(admin.execute(confirm).await, "needs the role");
+        let needs = tenure_core::recovery::RecoveryNeeds::in_era(era);
+        let gone = ["web-1".parse().expect("a name")].into();
+        for word in needs
+            .confirmation(gone)
+            .into_iter()
+            .chain(needs.next_era(Some(Era(90))))
+        {
+            refused(admin.execute(word).await, "needs the role");
+        }
         if let Principal::Node(node) = key.principal() {
             let lie = v1::Heartbeat {
                 session: u64::MAX,
@@ -304,12 +308,12 @@ fn a_changed_backup_is_refused_with_the_passphrase_and_with_the_key() {
             .principal();
         let (source, file) = (server.take_backup().await, server.path("backup"));
         says(
-            server.run(&format!("restore {source} --drill")).await,
+            server.run(&format!("recover {source} --drill")).await,
             "The drill has passed",
         );
         refused(
             server
-                .try_run(&format!("restore {} --drill", file.display()))
+                .try_run(&format!("recover {} --drill", file.display()))
                 .await,
             "You will need a copy of access/ca.pem",
         );
@@ -330,12 +334,12 @@ fn a_changed_backup_is_refused_with_the_passphrase_and_with_the_key() {
                 .encode_backup(state.clone(), |_, _| Ok(()))
                 .expect("encoded");
             fs::write(&file, forged.concat()).expect("written");
-            for command in ["backup --check", "restore --drill", "restore --yes"] {
+            for command in ["backup --check", "recover --drill", "recover --yes"] {
                 refused(server.try_run(&format!("{command} {source}")).await, words);
             }
             refused(
                 server
-                    .try_run(&format!("restore --yes {}", file.display()))
+                    .try_run(&format!("recover --yes {}", file.display()))
                     .await,
                 "was not signed",
             );
@@ -384,7 +388,7 @@ async fn a_server_without_its_directory_gives_a_backup_that_restores_all_setting
     let _never_written = fs::remove_dir_all(&backups);
 
     let (mut new, mut second) = (Machine::new(), Machine::new());
-    new.set_up(&format!("restore {source} --yes")).await;
+    new.set_up(&format!("recover {source} --yes")).await;
     new.start("server");
     new.until("access who", " valid ").await;
     second
@@ -465,14 +469,14 @@ fn a_new_ca_replaces_the_configured_one_and_the_plan_names_a_way_back_to_the_old
         server.daemon = None;
         assert!(
             !server
-                .run(&format!("restore {source} --yes --json"))
+                .run(&format!("recover {source} --yes --json"))
                 .await
                 .contains(WARNING)
         );
         fs::copy(&keys, &stolen).expect("a copy");
         server.configure(&format!("access.ca_file = {stolen:?}"));
         server
-            .run(&format!("restore {source} --new-ca --yes"))
+            .run(&format!("recover {source} --new-ca --yes"))
             .await;
         server.start("server");
         server.until("access who", " valid ").await;
@@ -481,7 +485,7 @@ fn a_new_ca_replaces_the_configured_one_and_the_plan_names_a_way_back_to_the_old
 
         server.daemon = None;
         says(
-            server.run(&format!("restore {source} --yes --json")).await,
+            server.run(&format!("recover {source} --yes --json")).await,
             WARNING,
         );
     });
@@ -495,7 +499,7 @@ fn a_directory_does_not_pass_for_a_backup() {
         server.daemon = None;
         fs::remove_file(&file).expect("deleted");
         fs::rename(server.path("server"), &file).expect("moved");
-        for command in ["restore --drill", "restore --yes"] {
+        for command in ["recover --drill", "recover --yes"] {
             for source in [source.clone(), file.display().to_string()] {
                 refused(
                     server.try_run(&format!("{command} {source}")).await,
@@ -510,7 +514,7 @@ fn a_directory_does_not_pass_for_a_backup() {
             );
         }
         server
-            .run(&format!("restore --yes --directory {}", file.display()))
+            .run(&format!("recover --yes --directory {}", file.display()))
             .await;
     });
 }

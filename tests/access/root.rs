@@ -162,7 +162,7 @@ async fn a_restore_writes_nothing_behind_a_link() {
     let script = r#"
 chmod 600 ~/password; tenure backup ~/backup --passphrase-file ~/password; kill $SERVER; wait $SERVER
 export TENURE_DIR=~/theirs; as_user ln -s ~/private ~/theirs/server
-restore() { tenure restore ~/backup --passphrase-file ~/password --address 10.0.0.1 --yes; }
+restore() { tenure recover ~/backup --passphrase-file ~/password --address 10.0.0.1 --yes; }
 restore || true; unchanged
 rm ~/theirs/server; restore
 "#;

@@ -256,7 +256,7 @@ pub async fn a_restore_from_before_a_move_disturbs_no_writer<S: Kind>(
     deployment.guarded().await;
     deployment.kill(2);
     let (primary, epoch) = deployment.serves_after(moved).await;
-    assert_eq!(epoch.0, Era(2).floor());
+    assert_eq!(epoch, Era(2).first_epoch());
     assert_eq!(load.lost_at(deployment.address(primary)).await, [].into());
     deployment.stop().await;
 }

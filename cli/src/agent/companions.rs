@@ -15,7 +15,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// The shortest time between two starts of a process.
 const START_EVERY: Duration = Duration::from_secs(3);
 /// While this file exists, `tenure-leave.path` runs `tenure service leave` as root.
-const LEAVE_TRIGGER: &str = "/var/lib/tenure/leave";
+const LEAVE_TRIGGER: &str = "/var/lib/tenure/agent/leave";
 
 pub(super) struct Companions {
     /// None if systemd starts the processes.
@@ -88,7 +88,7 @@ impl Companions {
         if let Some(launcher) = self.launcher.as_ref().filter(|_| config.has_proxies())
             && !self.proxy.is_running()
             && ProxyRequest::Report
-                .send(config.state_dir())
+                .send(config.proxy_dir())
                 .await
                 .is_err_and(|why| control::is_absent(&why))
             && self.proxy.starts.is_due(START_EVERY)
@@ -110,9 +110,9 @@ impl Companions {
     }
 
     /// Tells the proxy process to drain. It needs no agent for that.
-    pub(super) async fn stop(&self, state_dir: &Path) {
+    pub(super) async fn stop(&self, proxy_dir: &Path) {
         if self.launcher.is_some() {
-            let _not_running = ProxyRequest::Stop.send(state_dir).await;
+            let _not_running = ProxyRequest::Stop.send(proxy_dir).await;
         }
     }
 }

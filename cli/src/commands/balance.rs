@@ -36,7 +36,7 @@ pub(super) async fn run(args: BalanceArgs, context: &Context) -> Result<Exit, Co
                 break;
             };
             output::remark(&format!(
-                "{} is now the primary of {} (epoch {}).",
+                "{} is now the primary of {} (epoch {:#}).",
                 moved.primary, moved.service, moved.epoch
             ));
         }

@@ -79,20 +79,6 @@ The exit code is 1 if a server does not answer, or if a server or agent is older
 Example:
   tenure cluster finalize")]
     Finalize,
-    /// Let a recovery go on where Tenure has no proof, or confirm one that it made by itself
-    #[command(after_help = "\
-Run this command only when `tenure status` asks for it. A restored server then stops waiting for the
-agents that do not answer, so make sure first that they and the old servers are gone for good.
-
-Example:
-  tenure cluster confirm-recovery
-  tenure cluster confirm-recovery --after-era 51")]
-    ConfirmRecovery {
-        /// Also begin a new era above this one, so that the agents which have seen it follow these
-        /// servers
-        #[arg(long, value_name = "ERA")]
-        after_era: Option<u64>,
-    },
     /// Print every change as it happens
     Watch(watch::WatchArgs),
     /// Translate the configuration of another system into Tenure's files
@@ -147,10 +133,6 @@ pub(super) async fn run(command: ClusterCommand, context: &Context) -> Result<Ex
             None => context.say("There is nothing to finalize, because the cluster already uses the highest feature level that \
                  it supports."),
         },
-        ClusterCommand::ConfirmRecovery { after_era } => {
-            let after = after_era.map(tenure_core::Era);
-            context.done(&context.ops().await?.confirm_recovery(after).await?)
-        }
         ClusterCommand::Watch(args) => watch::run(args, context).await,
         ClusterCommand::Import(command) => import::run(&command, context).await,
     }

@@ -167,7 +167,7 @@ pub(super) fn table(out: Out, instances: &[InstanceView]) -> String {
             .zip(instance.role_epoch)
             .map(|(role, epoch)| match role.as_str() {
                 "peer" => role.clone(),
-                _ => format!("{role}, epoch {epoch}"),
+                _ => format!("{role}, epoch {epoch:#}"),
             });
         [
             instance.service.to_string(),

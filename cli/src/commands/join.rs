@@ -117,7 +117,8 @@ pub struct JoinArgs {
     /// Write the credentials of a user or node to this file, and write no configuration
     #[arg(long, value_name = "FILE", conflicts_with_all = ["node", "adopt"])]
     out: Option<PathBuf>,
-    /// Replace the existing credentials of a user or node
+    /// Replace the existing credentials of a user or node, or a server that is no longer part of
+    /// the cluster
     #[arg(long)]
     again: bool,
     #[command(flatten)]
@@ -352,10 +353,9 @@ impl<'a> Setup<'a> {
         args: &JoinArgs,
         invitation: &Invitation,
     ) -> Result<(), CommandError> {
-        if args.out.is_some() || args.again {
+        if args.out.is_some() {
             return Err(CommandError::invalid(
-                "this join token is for a server, which cannot use --out or --again. A server always joins \
-                 with an empty data directory",
+                "this join token is for a server, which cannot use --out",
             ));
         }
         self.home.require_rights()?;
@@ -364,6 +364,10 @@ impl<'a> Setup<'a> {
             ServerConfig::credentials_file_in(&self.home.data.join("server")),
         );
         let (address, port) = (args.address(invitation)?, args.port.unwrap_or(API_PORT));
+        if args.again && (file.exists() || path.exists()) {
+            self.replace_server(invitation, &address, port, &path)
+                .await?;
+        }
         if file.exists() && !path.exists() {
             return Err(has_server(&self.home));
         }
@@ -401,6 +405,68 @@ impl<'a> Setup<'a> {
             Some(node) => self.take_place_of(node, &args.further, address).await,
             None => self.go_further(&args.further, address).await,
         }
+    }
+
+    /// Sets this machine's former server aside, and puts the identity of a new one at `path`.
+    ///
+    /// The cluster must accept the new server first. It refuses a used token, and an address that
+    /// one of its servers has, so a repeated command ends no server that works.
+    async fn replace_server(
+        &mut self,
+        invitation: &Invitation,
+        address: &Address,
+        port: u16,
+        path: &Path,
+    ) -> Result<(), CommandError> {
+        let (file, waiting) = (self.home.server(), self.home.config.join("next-server.pem"));
+        if self.units.is_none() {
+            check_server_ports(address, port)
+                .map_err(|why| why.and("If the former server is running, stop it."))?;
+        }
+        // An interrupted run may have left the identity.
+        if !waiting.exists() {
+            // The token may be that of a restore which was made by mistake.
+            if let Ok(former) = ServerConfig::load(&file)
+                && super::local_server::has_quorum(&former, self.context).await
+            {
+                return Err(CommandError::invalid(format!(
+                    "server {} on this machine is part of a cluster that has a leader, so it was not replaced. If you \
+                     mean to give up that cluster, stop its servers first",
+                    former.server()
+                )));
+            }
+            let place = JoinDetails::Server {
+                raft: address.endpoint(port + 1)?,
+                api: address.endpoint(port)?,
+            };
+            self.enrol(invitation, place, &waiting).await?;
+        }
+        let identity = secret::read(&waiting).map_err(CommandError::local)?;
+        if let Some(units) = self.units {
+            units.systemctl(&["stop", "tenure-server"])?;
+        }
+        if file.exists() {
+            let before = file.with_extension("toml.before");
+            fs::rename(&file, &before).map_err(CommandError::local)?;
+            self.report.changed(format!(
+                "Renamed the former server.toml to {}.",
+                before.display()
+            ));
+        }
+        let directory = self.home.data.join("server");
+        let as_server = self.home.act_as_server(&directory)?;
+        if directory.exists() {
+            let kept = tenure_server::set_aside(&directory).map_err(CommandError::local)?;
+            if kept.exists() {
+                self.report.changed(format!(
+                    "Moved the former server's data to {}.",
+                    kept.display()
+                ));
+            }
+        }
+        secret::write(path, &identity).map_err(CommandError::local)?;
+        drop(as_server);
+        fs::remove_file(&waiting).map_err(CommandError::local)
     }
 
     /// Makes a new server's machine the node that a dead machine was.
@@ -550,6 +616,9 @@ impl<'a> Setup<'a> {
                 "cluster = {cluster:?}\nservers = {servers:?}\nnode = {name:?}\nstate_dir = {state}\n\
                  credentials = {path}\npledge.listen = \"{pledges}\"\n"
             );
+            if self.home.has_separate_users() {
+                text += &format!("proxy_dir = {}\n", quoted(&self.home.data.join("proxy")));
+            }
             text.extend(
                 address
                     .advertised(pledge_port)
@@ -628,7 +697,9 @@ impl<'a> Setup<'a> {
         if invitation.role() == AccessRole::Server
             && let Ok(config) = ServerConfig::load(&self.home.server())
         {
-            tenure_server::Server::check_not_out(&config).map_err(CommandError::invalid)?;
+            tenure_server::Server::check_not_out(&config).map_err(|why| {
+                CommandError::invalid(why).and("To replace it by a new server, add --again.")
+            })?;
         }
         self.report.found(
             format!("{} of {}", credentials.principal(), credentials.cluster()),
@@ -701,7 +772,7 @@ pub(super) fn server_text(
 fn has_server(home: &Home) -> CommandError {
     CommandError::invalid(format!(
         "this machine has a server already, with another cluster name, address or port, or only a part of its files. \
-         Compare this command with {}, and run `tenure check`",
+         Compare this command with {}, and run `tenure check`. To replace a server that the cluster no longer has, run `tenure join` with --again",
         home.server().display()
     ))
 }

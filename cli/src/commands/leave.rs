@@ -180,7 +180,7 @@ async fn check(file: &Path, context: &Context) -> Result<Exit, CommandError> {
         ));
     }
     let reports = match AgentConfig::load(file) {
-        Ok(config) => ProxyRequest::Report.send(config.state_dir()).await,
+        Ok(config) => ProxyRequest::Report.send(config.proxy_dir()).await,
         Err(_) => Ok(Vec::new()),
     };
     if let Err(why) = &reports

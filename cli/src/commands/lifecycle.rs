@@ -236,7 +236,7 @@ impl<'a> Changing<'a> {
                 (
                     (assignment.service.clone(), None),
                     format!(
-                        "The primary of {} has moved to {to} (epoch {}).",
+                        "The primary of {} has moved to {to} (epoch {:#}).",
                         assignment.service, assignment.epoch
                     ),
                 )

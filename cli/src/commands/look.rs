@@ -27,12 +27,17 @@ pub(super) async fn primary(args: PrimaryArgs, context: &Context) -> Result<Exit
     // The endpoint comes first, because scripts cut it out.
     context.out.show(&reply, || match &now.primary {
         Some(primary) => escape(&format!(
-            "{} epoch {} node {}",
+            "{} epoch {} node {}{}",
             dash(primary.endpoint.as_ref()),
             now.epoch,
-            primary.node
+            primary.node,
+            // Scripts may take the epoch from this line, so that stays an integer.
+            match tenure_core::InEra::from(now.epoch.0) {
+                epoch if epoch.era.0 > 0 => format!(" (epoch {epoch})"),
+                _ => String::new(),
+            }
         )),
-        None => format!("{} has no primary (epoch {})", now.service, now.epoch),
+        None => format!("{} has no primary (epoch {:#})", now.service, now.epoch),
     })?;
     let outages = reply
         .findings
@@ -250,7 +255,7 @@ pub(super) async fn history(args: HistoryArgs, context: &Context) -> Result<Exit
             .out
             .table(["revision", "when", "who", "what"], &entries, |entry| {
                 [
-                    entry.revision.to_string(),
+                    format!("{:#}", entry.revision),
                     entry.stamp.to_string(),
                     entry.actor.to_string(),
                     entry.to_string(),

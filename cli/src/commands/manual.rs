@@ -94,7 +94,7 @@ pub(super) async fn run(command: ManualCommand, context: &Context) -> Result<Exi
             why,
         } => {
             let what = format!(
-                "{to} is now the primary of {service} (epoch {}).",
+                "{to} is now the primary of {service} (epoch {:#}).",
                 expected_epoch.saturating_add(1)
             );
             let (succeeds, reason) = (Epoch(expected_epoch), why.reason);

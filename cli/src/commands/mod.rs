@@ -14,6 +14,7 @@ mod instance;
 mod join;
 mod leave;
 mod lifecycle;
+mod local_server;
 mod look;
 mod manual;
 mod may_stop;
@@ -23,6 +24,7 @@ mod patch;
 mod pause;
 mod raft;
 mod receipts;
+mod recover;
 mod rehearse;
 mod replace;
 mod reseed;
@@ -148,7 +150,8 @@ enum Command {
     /// Back up Tenure's own state to a file, or verify a backup
     Backup(backup::BackupArgs),
     /// Recover the cluster after most or all of Tenure's servers are lost
-    Restore(backup::RestoreArgs),
+    #[command(alias = "restore")]
+    Recover(recover::RecoverArgs),
     /// Run a small cluster on this machine, and watch a failover
     Dev(dev::DevArgs),
     /// Run one process of the `dev` cluster; `dev` starts this
@@ -249,8 +252,8 @@ pub async fn run(cli: Cli, context: &Context) -> Result<Exit, CommandError> {
         Command::Raft(command) => raft::run(command, context).await,
         Command::Access(command) => access::access(command, context).await,
         Command::Backup(args) => backup::backup(args, context).await,
-        Command::Restore(args) if args.drill => backup::restore(args, context).await,
-        Command::Restore(args) => handed_over(backup::restore(args, context).await),
+        Command::Recover(args) if args.drill => recover::run(args, context).await,
+        Command::Recover(args) => handed_over(recover::run(args, context).await),
         Command::Dev(args) => dev::run(args, context).await,
         Command::DevPart(part) => dev::part(part).await,
         Command::Init(args) => handed_over(join::init(&args, context).await),

@@ -139,7 +139,7 @@ pub(super) fn tell(moved: &MovedView, context: &Context) -> Result<Exit, Command
         ..
     } = moved;
     let heading = escape(&format!(
-        "{primary} is now the primary of {service} (epoch {epoch})."
+        "{primary} is now the primary of {service} (epoch {epoch:#})."
     ));
     context.out.show(moved, || match &moved.receipt {
         None => format!(

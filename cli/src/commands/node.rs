@@ -302,7 +302,7 @@ fn table(out: Out, all: &[NodeView]) -> String {
                 node.lifecycle.to_string(),
                 dash(pin.as_ref().map(|view| view.pin.kind)),
                 dash(heard.as_ref()),
-                node.incarnation.to_string(),
+                format!("{:#}", node.incarnation),
                 node.weight.to_string(),
                 dash(Some(labels.join(" "))),
             ]

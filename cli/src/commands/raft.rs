@@ -150,7 +150,7 @@ fn logs(out: Out, status: &StatusView) -> String {
             server.id.to_string(),
             server.api.clone(),
             server.role.as_deref().unwrap_or("no answer").to_owned(),
-            dash(server.term),
+            dash(server.term.map(tenure_core::InEra::from)),
             dash(server.last_log),
             dash(server.committed),
             dash(server.applied),

@@ -29,15 +29,16 @@ pub struct ReceiptsArgs {
     /// Show at most N receipts
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     limit: u32,
-    /// Show the receipt of this epoch; wait for it, for at most --deadline
-    #[arg(long, requires = "service", conflicts_with = "limit")]
-    epoch: Option<u64>,
+    /// Show the receipt of this epoch, such as 2, or 1:2 in era 1; wait for it, for at most
+    /// --deadline
+    #[arg(long, requires = "service", conflicts_with = "limit", value_parser = crate::args::epoch)]
+    epoch: Option<Epoch>,
 }
 
 pub(super) async fn run(args: ReceiptsArgs, context: &Context) -> Result<Exit, CommandError> {
     let ops = context.ops().await?;
     let all = match (&args.service, args.epoch) {
-        (Some(service), Some(epoch)) => vec![ops.receipt(service, Epoch(epoch)).await?],
+        (Some(service), Some(epoch)) => vec![ops.receipt(service, epoch).await?],
         (service, _) => ops.receipts(service.as_deref(), args.limit).await?,
     };
     context.out.show(&all, || match all.is_empty() {
@@ -58,12 +59,14 @@ fn block(view: &ReceiptView) -> String {
     } = view;
     let cause = view.record.account.cause;
     let heading = match &view.from {
-        None => format!("{to} became the first primary of {service} at {at} (epoch {epoch})."),
+        None => format!("{to} became the first primary of {service} at {at} (epoch {epoch:#})."),
         Some(from) if from == to => {
-            format!("{to} stayed the primary of {service} after a restart at {at} (epoch {epoch}).")
+            format!(
+                "{to} stayed the primary of {service} after a restart at {at} (epoch {epoch:#})."
+            )
         }
         Some(from) => format!(
-            "{service} {} over from {from} to {to} at {at} (epoch {epoch}), because {}.",
+            "{service} {} over from {from} to {to} at {at} (epoch {epoch:#}), because {}.",
             if is_planned(&view.record) {
                 "switched"
             } else {

@@ -148,7 +148,7 @@ fn unplaced(servers: &[ServerView]) -> Option<String> {
     })
 }
 
-fn flags_for(state: &State, node: &NodeName) -> &'static str {
+pub(super) fn flags_for(state: &State, node: &NodeName) -> &'static str {
     let id = state.find_node(&node.into()).map(|node| node.id);
     let mut instances = id.into_iter().flat_map(|id| {
         state

@@ -94,9 +94,12 @@ fn preview(plan: &ReseedPlan) -> String {
 }
 
 fn describe(data: &InstanceData) -> String {
-    let test_write = data
-        .test_write
-        .map(|write| format!("with test write {} of epoch {}", write.number, write.epoch));
+    let test_write = data.test_write.map(|write| {
+        format!(
+            "with test write {} of epoch {:#}",
+            write.number, write.epoch
+        )
+    });
     let position = data.offset.map(|offset| match &data.history {
         Some(history) => format!("at offset {offset} of history {history}"),
         None => format!("at offset {offset}"),

@@ -75,7 +75,7 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, CommandErr
         Home::find().refuse_root("server", &file)?;
     }
     if let Some(Copied::Moved) = args.accept_directory {
-        let _as_owner = Home::find().act_as_owner(config.data_dir())?;
+        let _as_owner = Home::find().act_as_server(config.data_dir())?;
         Server::accept_directory(&config).map_err(CommandError::fatal)?;
         let directory = config.data_dir().display();
         output::remark(&format!(

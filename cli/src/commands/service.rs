@@ -45,8 +45,8 @@ Example:
         #[command(flatten)]
         service: OfService,
         /// Review failovers up to this epoch [default: all]
-        #[arg(long)]
-        epoch: Option<u64>,
+        #[arg(long, value_parser = crate::args::epoch)]
+        epoch: Option<Epoch>,
     },
     /// Add a service; the key `kind` is required, and cannot be changed later
     #[command(after_help = help("add redis-server kind=primary replicas=2"))]
@@ -132,9 +132,7 @@ pub(super) async fn run(command: ServiceCommand, context: &Context) -> Result<Ex
         ServiceCommand::Leave(args) => super::handed_over(super::leave::run(args, context).await),
         ServiceCommand::Review { service, epoch } => {
             let ops = context.ops().await?;
-            let done = ops
-                .review(&service.name(&ops).await?, epoch.map(Epoch))
-                .await?;
+            let done = ops.review(&service.name(&ops).await?, epoch).await?;
             out.show(&done, || done.what.clone()).map(|()| Exit::Ok)
         }
         ServiceCommand::Add {
@@ -250,7 +248,7 @@ fn table(out: Out, all: &[ListedService]) -> String {
                     now.and_then(|now| now.primary.as_ref())
                         .map(|primary| &primary.node),
                 ),
-                dash(now.map(|now| now.epoch)),
+                dash(now.map(|now| format!("{:#}", now.epoch))),
                 // The record lists the primary too.
                 dash(now.map(|now| now.in_sync.len().saturating_sub(1))),
                 dash(now.map(|now| now.syncing.len())),
@@ -312,9 +310,9 @@ async fn start(
         .await?;
     let (primary, epoch) = (&started.primary, started.epoch);
     let heading = escape(&match started.changed {
-        true => format!("{primary} is now the primary of {service} (epoch {epoch})."),
+        true => format!("{primary} is now the primary of {service} (epoch {epoch:#})."),
         false => format!(
-            "Nothing changed. {primary} is already the primary of {service} (epoch {epoch}). To move the primary, run \
+            "Nothing changed. {primary} is already the primary of {service} (epoch {epoch:#}). To move the primary, run \
              `tenure switchover`."
         ),
     });

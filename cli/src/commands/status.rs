@@ -96,7 +96,7 @@ fn servers(out: Out, status: &StatusView) -> String {
                 Some("leader") if status.leader.is_none() => "no quorum".to_owned(),
                 Some(role) => format!("{role}{vote}"),
             },
-            dash(server.term),
+            dash(server.term.map(tenure_core::InEra::from)),
             dash(server.applied),
             dash(server.lag.filter(|_| server.reachable)),
             dash(server.pid),

@@ -56,7 +56,7 @@ pub(super) async fn run(args: WatchArgs, context: &Context) -> Result<Exit, Comm
             WatchEvent::Progress { .. } => {}
             WatchEvent::Compacted { oldest } => {
                 output::remark(&format!(
-                    "The watch fell behind, and missed the changes up to revision {oldest}. It continues from \
+                    "The watch fell behind, and missed the changes up to revision {oldest:#}. It continues from \
                      the current state."
                 ));
             }

@@ -4,6 +4,7 @@
 use super::options::{AdoptionOptions, ProxyAddress};
 use super::{Setup, Store, find};
 use crate::{
+    accounts::Daemon,
     agent_file::AgentFile,
     exit::CommandError,
     units::{Units, own_file},
@@ -82,11 +83,16 @@ pub(super) fn add_tls(
         return Ok(());
     }
     let paths = Vec::from_iter(files.iter().map(|(_, path)| path.as_path()));
+    // A proxy without barriers passes TLS through, and needs no file for it.
+    let (readers, who): (&[Daemon], _) = match store.database.has_durable_proxy {
+        true => (&[Daemon::Agent, Daemon::Proxy], "the agent and the proxy"),
+        false => (&[Daemon::Agent], "the agent"),
+    };
     if let Some(units) = setup.units
-        && units.grant_reading(&store.service, &paths)?
+        && units.grant_reading(&store.service, &paths, readers)?
     {
         setup.report.changed(format!(
-            "Allowed the agent and the proxy to read the TLS files of {}.",
+            "Allowed {who} to read the TLS files of {}.",
             store.service
         ));
         units.systemctl(&["try-restart", "tenure-agent", "tenure-proxy"])?;

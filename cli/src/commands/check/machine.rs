@@ -1,6 +1,7 @@
 //! Checks of this machine's files, ports and disks.
 
 use super::Checked;
+use crate::accounts::Daemon;
 use crate::home::{ConfigUse, Home, SYSTEM_CONFIG};
 use std::{
     fmt::Display,
@@ -49,9 +50,9 @@ pub(super) fn config<T, E: Display>(
 /// Finds files that root relies on but others can change, and files that the user of the units
 /// cannot use, as after a start by hand as root.
 pub(super) fn owners(home: &Home) -> Vec<Checked> {
-    let Some(units) = home.data.metadata().ok().filter(|data| data.uid() != 0) else {
+    if home.user_of(Daemon::Server).is_none() {
         return Vec::new();
-    };
+    }
     let (files, mut found) = (home.config_files(), Vec::new());
     // A user who runs Tenure from a home directory owns the configuration too.
     let is_system = home.config == Path::new(SYSTEM_CONFIG);
@@ -66,14 +67,21 @@ pub(super) fn owners(home: &Home) -> Vec<Checked> {
         found.extend(
             files
                 .iter()
-                .filter_map(|(file, used_by)| config_owner(file, *used_by, units.gid())),
+                .filter_map(|(file, used_by)| config_owner(home, file, *used_by)),
         );
     }
-    found.extend(data_owner(home, units.uid()));
+    let directories = home.owned_directories().into_iter();
+    found.extend(
+        directories.filter_map(|(directory, owner)| data_owner(home, &directory, owner.uid)),
+    );
     found
 }
 
-fn config_owner(path: &Path, used_by: ConfigUse, group: u32) -> Option<Checked> {
+fn config_owner(home: &Home, path: &Path, used_by: ConfigUse) -> Option<Checked> {
+    let group = match used_by {
+        ConfigUse::Unit(daemon) => home.user_of(daemon)?.gid,
+        ConfigUse::Root => 0,
+    };
     let (found, file) = (path.metadata().ok()?, path.display());
     let is_readable =
         found.mode() & 0o004 != 0 || (found.gid() == group && found.mode() & 0o040 != 0);
@@ -83,11 +91,11 @@ fn config_owner(path: &Path, used_by: ConfigUse, group: u32) -> Option<Checked> 
         (ConfigUse::Root, false) => {
             "users other than root can change this file, on which root acts. Run `tenure adopt`, which writes it anew".to_owned()
         }
-        (ConfigUse::Units, true) if is_readable => return None,
-        (ConfigUse::Units, true) => format!("the user of Tenure's units cannot read this file. Run {share}"),
+        (ConfigUse::Unit(_), true) if is_readable => return None,
+        (ConfigUse::Unit(daemon), true) => format!("the {} needs this file, and should read it through its own group. Run {share}", daemon.name()),
         // Root's commands only send it, as the agent does.
-        (ConfigUse::Units, false) if path.extension()? == "password" => return None,
-        (ConfigUse::Units, false) => format!(
+        (ConfigUse::Unit(_), false) if path.extension()? == "password" => return None,
+        (ConfigUse::Unit(_), false) => format!(
             "users other than root can change this file, on which root acts. Check its content, and run {share}"
         ),
     };
@@ -96,9 +104,9 @@ fn config_owner(path: &Path, used_by: ConfigUse, group: u32) -> Option<Checked> 
 
 /// The owner of the data chooses the names and links in there. So this follows no link, and the
 /// advice contains no name.
-fn data_owner(home: &Home, owner: u32) -> Option<Checked> {
+fn data_owner(home: &Home, top: &Path, owner: u32) -> Option<Checked> {
     let inside = |directory: &PathBuf| {
-        let is_real = *directory == home.data || !directory.is_symlink();
+        let is_real = directory == top || !directory.is_symlink();
         let entries = fs::read_dir(directory).ok().filter(|_| is_real);
         Vec::from_iter(
             entries
@@ -112,15 +120,17 @@ fn data_owner(home: &Home, owner: u32) -> Option<Checked> {
         let found = path.symlink_metadata();
         found.is_ok_and(|found| found.uid() != owner && found.mode() & 0o044 == 0)
     };
-    let mut level = vec![home.data.clone()];
+    let mut level = vec![top.to_owned()];
     let mut below = (0..DEPTH).flat_map(|_| {
         level = level.iter().flat_map(inside).collect();
         level.clone()
     });
-    let path = below.find(|path| is_closed(path) && *path != home.credentials())?;
+    let path = below.find(|path| {
+        is_closed(path) && *path != home.credentials() && !path.ends_with("lost+found")
+    })?;
     let what = format!(
         "Tenure runs as the owner of {0}, who cannot read this file. Run `chown -R --reference={0} {0}/`",
-        home.data.display()
+        top.display()
     );
     Some(Checked::new(Critical, path.display(), what))
 }

@@ -105,7 +105,7 @@ impl Node {
                         .await
                         .map_err(|why| blocked(&service, why))?;
                     let released = ProxyRequest::Released(service.clone());
-                    let _has_no_proxy = released.send(config.state_dir()).await;
+                    let _has_no_proxy = released.send(config.proxy_dir()).await;
                     said.push(format!("{service} has left Tenure on this machine."));
                     said.extend(done.iter().map(|line| format!("  {line}")));
                     if let Some(file) = self.forget(&config, &service)? {

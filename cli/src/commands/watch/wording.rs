@@ -21,7 +21,7 @@ pub(super) fn sentence(state: &State, named: &NamedRecord, before: Option<&Recor
                 .unwrap_or_default();
             let (lifecycle, incarnation, weight) = (now.lifecycle, now.incarnation, now.weight);
             format!(
-                "{lifecycle}, incarnation {incarnation}, weight {weight}{zone}{}",
+                "{lifecycle}, incarnation {incarnation:#}, weight {weight}{zone}{}",
                 aside(&now.reason)
             )
         }
@@ -62,14 +62,14 @@ fn aside(note: &Note) -> String {
 
 fn of_assignment(state: &State, now: &AssignmentView, before: Option<&Record>) -> String {
     let Some(primary) = &now.primary else {
-        return format!("no primary, epoch {}", now.epoch);
+        return format!("no primary, epoch {:#}", now.epoch);
     };
     let at = primary
         .endpoint
         .as_ref()
         .map(|endpoint| format!(" at {endpoint}"))
         .unwrap_or_default();
-    let mut text = format!("primary {}{at}, epoch {}", primary.node, now.epoch);
+    let mut text = format!("primary {}{at}, epoch {:#}", primary.node, now.epoch);
     if let Some(Record::Assignment(before)) = before
         && let Some(old) = before.primary.filter(|_| before.epoch != now.epoch)
     {
@@ -85,7 +85,7 @@ fn of_assignment(state: &State, now: &AssignmentView, before: Option<&Record>) -
 fn of_instance(now: &InstanceView) -> String {
     let mut text = format!("{} at {}", now.health, now.endpoint);
     if let Some((role, epoch)) = now.role.as_ref().zip(now.role_epoch) {
-        text += &format!(", reports being {role} in epoch {epoch}");
+        text += &format!(", reports being {role} in epoch {epoch:#}");
     }
     if let Some(at) = position(&now.position) {
         text += &format!(", position {at}");
