@@ -175,3 +175,53 @@ adopt_with_tls() {
     report 'adoption with TLS, and a switchover' "$(on 1 'tenure status --wait' | sed -n 1p)" '^OK'
     report_check 'with TLS'
 }
+
+# Two machines burn, one of them with the primary. Their successors have other addresses.
+burn_two_machines() {
+    local n tokens line
+    [ "$(primary)" = 2 ] || on 1 'tenure switchover --to db-2'
+    await is_settled
+    start_writer 1
+    for n in 2 3; do power_off $n && rm -rf --one-file-system "${top:?}/$n"; done
+    for n in 2 3; do
+        host=2$n boot $n
+        host=2$n "${store}_deployment" $n 2$n
+        on $n "hostname new-$n && echo change-me > /root/password && apt install -y ./tenure_*.deb"
+    done
+    mapfile -t line < <(page=disaster-recovery block 'Most servers are lost' | grep ^tenure)
+    tokens=$(on 1 "${line[0]}" | tee /dev/stderr | grep -o 'tenure1-[^ ]*')
+    for n in 2 3; do
+        on $n "${line[1]/TOKEN/$(sed -n "$((n - 1))p" <<< "$tokens")} $([ "$store" = redis ] || echo --password-file /root/password)"
+    done
+    on 1 "${line[2]}"
+    stop_writer
+    report 'two machines burn, and are replaced at new addresses' "$counts" ' 0 lost'
+    report_check 'after the recovery'
+}
+
+# What each of the three users can open outside its sandbox, and how systemd rates the sandboxes.
+separate_users() {
+    local user token files='/var/lib/tenure/server/access/ca.pem /var/lib/tenure/{agent,proxy}/credentials.pem /etc/tenure/*.{toml,password}'
+    local password=' redis-server.password' helper=''
+    [ "$store" = redis ] || password='' helper=' helper'
+    opened() {
+        on 1 "for file in $files; do runuser -u $1 -- test -r \$file -o -w \$file && echo \${file#/*/tenure/}; done
+            runuser -u $1 -- test -w /run/tenure-helper/$service && echo helper; true" | grep -v adopted.toml | xargs
+    }
+    report 'tenure-proxy can open' "$(opened tenure-proxy)" "^proxy/credentials.pem agent.toml$password\$"
+    report 'tenure-agent can open' "$(opened tenure-agent)" "^agent/credentials.pem agent.toml $service.password$helper\$"
+    report 'tenure-server can open' "$(opened tenure-server)" '^server/access/ca.pem server.toml$'
+    for user in server agent proxy; do
+        report "exposure of tenure-$user" "$(on 1 "systemd-analyze security tenure-$user" | tail -n 1 | grep -oP '[0-9.]+ [A-Z]+')"
+    done
+    report 'a scheduled rehearsal' "$(attempt 1 "systemctl start tenure-rehearse@$service")" '^exit 0'
+    token=$(on 1 'tenure invite server' | grep -o 'tenure1-[^ ]*')
+    report 'replacing a server that has a quorum' "$(attempt 3 "tenure join $token --again")" 'part of a cluster that has a leader'
+    # The server's user makes up an interrupted restore, whose end would move its files into a directory of root.
+    on 3 "systemctl stop tenure-server; cp -a /var/lib/tenure/server /root/old; mkdir -m 700 /root/bait; cd /var/lib/tenure/server
+        runuser -u tenure-server -- sh -c 'mkdir restored; ln -s /root/bait restored/earlier'"
+    attempt 3 'tenure recover /root/old --directory' > /dev/null
+    report 'files that tenure-server gets root to move' "$(on 3 'ls /root/bait | wc -l')" '^0$'
+    on 3 'rm -r /var/lib/tenure/server/restored; systemctl start tenure-server'
+    await is_settled
+}

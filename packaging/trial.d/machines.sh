@@ -58,11 +58,12 @@ is_up() {
 }
 is_off() { grep -q 'populated 0' "$group/$1/cgroup.events"; }
 
+# $host is the last part of the address, if that is not the number of the machine.
 boot() {
     mkdir -p "$top/$1"/{upper,work,root} "$group/$1"
     ip netns add "db-$1"
     ip link add "db-$1" master deployment up type veth peer eth0 address "02:00:00:00:00:0$1" netns "db-$1"
-    ip -n "db-$1" address add "10.0.0.$1/24" dev eth0
+    ip -n "db-$1" address add "10.0.0.${host:-$1}/24" dev eth0
     ip -n "db-$1" link set eth0 up
     (
         echo 0 > "$group/$1/cgroup.procs"
@@ -110,7 +111,7 @@ is_replica() { [ "$1" != 1 ] && [ "$shape" = replicated ]; }
 redis_deployment() {
     on "$1" 'systemctl enable redis-server'
     on "$1" 'cat >> /etc/redis/redis.conf && systemctl restart redis-server' << EOF
-bind 10.0.0.$1 127.0.0.1
+bind 10.0.0.${host:-$1} 127.0.0.1
 requirepass change-me
 masterauth change-me
 $(! is_replica "$1" || echo replicaof 10.0.0.1 6379)
@@ -122,7 +123,7 @@ mariadb_deployment() {
     on "$1" 'systemctl enable mariadb mariadb.socket'
     on "$1" 'cat > /etc/mysql/mariadb.conf.d/60-deployment.cnf && systemctl restart mariadb' << EOF
 [mariadbd]
-bind-address = 10.0.0.$1
+bind-address = 10.0.0.${host:-$1}
 skip-name-resolve
 server-id = ${2:-$1}
 log-bin = binlog

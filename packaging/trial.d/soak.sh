@@ -17,7 +17,7 @@ add_repositories() {
 name = "git"
 driver = "git"
 endpoint = "10.0.0.$n:7441"
-settings.directory = "/var/lib/tenure/git"
+settings.directory = "/var/lib/tenure/agent/git"
 END
     done
 }

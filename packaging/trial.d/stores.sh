@@ -144,7 +144,9 @@ lose_two_servers() {
     for n in 2 3; do on $n 'systemctl stop tenure-server'; done
     # The outage lasts for several leases.
     sleep 5
-    follow 'After two servers are lost'
+    on 1 'tenure recover --yes' | tee "$top/recovery"
+    for n in 2 3; do on $n "$(grep 'tenure join' "$top/recovery" | sed -n "$((n - 1))p")"; done
+    on 1 'tenure status --wait'
     stop_writer
     report 'two servers lost, restored' "$counts" ' 0 refused, 0 lost'
     report_check 'after the restore'
