@@ -95,7 +95,7 @@ test('a switchover through tenure ui shows its effect and its command first', as
   await press('button', 'Switch over…');
   await page.getByLabel('New primary').selectOption(old);
   await page.getByRole('textbox').fill("<b>it's back");
-  await sees('dialog', 'Switch', `${old} becomes primary in epoch 3`);
+  await sees('dialog', 'Switch', `${old} becomes primary in a new epoch`);
   await page.getByRole('dialog').getByRole('button', { name: 'Copy' }).click();
   const line = `tenure switchover redis-server --to ${old} --reason='<b>it'\\''s back' --server ${dev.servers}`;
   assert.equal(await page.evaluate(() => navigator.clipboard.readText()), line);
