@@ -222,7 +222,10 @@ impl ServiceState {
         else {
             return match &mut self.stage {
                 Stage::Failover(failover) => failover.choose_again(),
-                Stage::Switchover(_) => Err(Blocker::Overtaken),
+                Stage::Switchover(switchover) => {
+                    switchover.compare_again(view);
+                    Ok(())
+                }
                 Stage::Steady | Stage::RollCall(_) => Ok(()),
             };
         };

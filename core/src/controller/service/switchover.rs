@@ -203,6 +203,13 @@ impl Switchover {
         Ok(())
     }
 
+    /// Goes on after the promotion has become void, for example because the quorum was late. The
+    /// primary is still fenced, and both positions are asked for again within the same budget.
+    pub fn compare_again(&mut self, view: &View<'_>) {
+        self.change.proposed = None;
+        (self.step, self.since) = (Step::Fence, view.now);
+    }
+
     fn has_fence_begun(&self) -> bool {
         matches!(self.step, Step::Fence | Step::Verify(_))
     }

@@ -108,6 +108,28 @@ const PAUSED: PrimaryState = PrimaryState::Quiesced(Epoch(1));
 const FENCED: PrimaryState = PrimaryState::Idle(Epoch(1));
 
 #[test]
+fn a_void_promotion_is_proposed_again_on_new_positions() {
+    let mut of = Move::new();
+    of.from(PAUSED, 100);
+    let caught_up = of.to(100, None);
+    of.to(100, caught_up);
+    of.from(FENCED, 100);
+    let before = of.to(100, None);
+    of.to(100, before);
+    assert_eq!(of.bench.promotions(), [2]);
+    of.bench.commit(Command::VoidProposals {
+        service: service(),
+        expected: of.bench.state.assignment().modified,
+    });
+    assert_eq!(refusal(&of.ticks(1)), None);
+    assert_eq!(of.from(FENCED, 100), (false, false), "the fence holds");
+    let after = of.to(100, before);
+    assert_eq!(of.bench.promotions(), [2], "the old answer does not count");
+    of.to(100, after);
+    assert_eq!(of.bench.promotions(), [2, 2]);
+}
+
+#[test]
 fn the_steps_of_a_switchover_wait_for_one_another() {
     let mut of = Move::new();
     assert_eq!(
