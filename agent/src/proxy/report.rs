@@ -24,7 +24,7 @@ const ASK_EVERY: Duration = Duration::from_millis(250);
 /// How long after its agent a proxy may find the servers again.
 const FOLLOWS_WITHIN: Duration = Duration::from_secs(3);
 /// Each key is an entry in the log, and may not be what a proxy lacks.
-const NEW_KEY_EVERY: Duration = Duration::from_secs(60);
+const NEW_KEY_EVERY: Duration = Duration::from_secs(10);
 /// The proxy process is not trusted, and the servers end a session whose heartbeat is too large.
 const UNREACHABLE_MAX: usize = 16;
 
@@ -127,6 +127,11 @@ impl ProxyReport {
             has_key: false,
             is_cut_off: false,
         }
+    }
+
+    /// The agent passes on no report of a proxy that its own file does not describe.
+    fn is_of(&self, config: &ProxyConfig) -> bool {
+        self.listen == config.listen && self.service == config.service && self.role == config.role
     }
 
     /// The number of open connections.
@@ -235,11 +240,7 @@ pub(crate) async fn follow_reports(
                 .iter_mut()
                 .for_each(|report| report.is_cut_off = false);
         }
-        let find = |config: &ProxyConfig| {
-            running
-                .iter()
-                .find(|report| report.listen == config.listen && report.service == config.service)
-        };
+        let find = |config: &ProxyConfig| running.iter().find(|report| report.is_of(config));
         if configured.iter().all(|config| find(config).is_some()) {
             complete_at = Instant::now();
         }
