@@ -262,7 +262,7 @@ async fn a_false_word_displaces_no_living_cluster_and_both_say_so() {
         .paste(
             [3],
             "until redis-cli -e -h 10.0.0.3 -p 6380 SET living on; do sleep 0.1; done
-            test -z \"$(redis-cli -h 10.0.0.1 -p 6379 GET living)\"",
+            test \"$(redis-cli -h 10.0.0.1 -p 6379 EXISTS living)\" = 0",
         )
         .await;
     deployment.paste([1], KILL_SERVER).await;

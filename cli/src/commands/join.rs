@@ -407,6 +407,25 @@ impl<'a> Setup<'a> {
         }
     }
 
+    /// Refuses to replace a server that is, or may be, part of a cluster with a leader.
+    async fn check_is_given_up(&self, former: &ServerConfig) -> Result<(), CommandError> {
+        let is_running = self
+            .units
+            .is_some_and(|units| units.is_active("tenure-server"));
+        let state = match super::local_server::own_server(former, self.context).await {
+            Some(client) if super::local_server::has_leader(&client).await => {
+                "is part of a cluster that has a leader"
+            }
+            None if is_running => "is running but does not answer",
+            Some(_) | None => return Ok(()),
+        };
+        Err(CommandError::invalid(format!(
+            "server {} on this machine {state}, so it was not replaced. If you mean to give up its cluster, stop \
+             that cluster's servers first",
+            former.server()
+        )))
+    }
+
     /// Sets this machine's former server aside, and puts the identity of a new one at `path`.
     ///
     /// The cluster must accept the new server first. It refuses a used token, and an address that
@@ -426,14 +445,8 @@ impl<'a> Setup<'a> {
         // An interrupted run may have left the identity.
         if !waiting.exists() {
             // The token may be that of a restore which was made by mistake.
-            if let Ok(former) = ServerConfig::load(&file)
-                && super::local_server::has_quorum(&former, self.context).await
-            {
-                return Err(CommandError::invalid(format!(
-                    "server {} on this machine is part of a cluster that has a leader, so it was not replaced. If you \
-                     mean to give up that cluster, stop its servers first",
-                    former.server()
-                )));
+            if let Ok(former) = ServerConfig::load(&file) {
+                self.check_is_given_up(&former).await?;
             }
             let place = JoinDetails::Server {
                 raft: address.endpoint(port + 1)?,

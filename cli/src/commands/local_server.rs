@@ -12,14 +12,7 @@ const LEADER_WITHIN: Duration = Duration::from_secs(2);
 /// How long the command waits for this machine's server before it takes it to be stopped.
 const STARTS_WITHIN: Duration = Duration::from_secs(5);
 
-/// Whether the server of this configuration is running, and part of a cluster with a leader.
-pub(super) async fn has_quorum(config: &ServerConfig, context: &Context) -> bool {
-    match own_server(config, context).await {
-        Some(client) => has_leader(&client).await,
-        None => false,
-    }
-}
-
+/// Whether the server of this client is part of a cluster with a leader.
 pub(super) async fn has_leader(client: &Client) -> bool {
     let is_led = async {
         while client
