@@ -376,10 +376,8 @@ impl ServiceState {
         {
             proposed.proposal.on_outcome(number, outcome);
         }
-        if let Stage::Switchover(switchover) = &mut self.stage
-            && outcome.is_some()
-        {
-            switchover.on_committed(number);
+        if let Stage::Switchover(switchover) = &mut self.stage {
+            switchover.on_outcome(number, outcome);
         }
     }
 

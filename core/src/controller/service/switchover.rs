@@ -26,11 +26,12 @@ use super::{
     change::{Change, OpenRequest, Promotion},
     failover::Failover,
 };
+use crate::controller::TICK;
 use crate::controller::effects::{Effects, Proposal};
 use crate::decision::{Blocker, Evidence, SwitchoverStep};
 use crate::{
     Cause, Command, Completeness, Considered, FenceProof, InstanceStatus, Member, Millis, Moment,
-    NodeId, Phase, Position, Presence, PrimaryState,
+    NodeId, Outcome, Phase, Position, Presence, PrimaryState,
 };
 
 /// How long a candidate may take to come close behind the primary. Writes continue during that
@@ -48,6 +49,8 @@ pub(super) struct Switchover {
     since: Moment,
     /// The end of the budget. The leader then cancels the switchover, unless it is proposed.
     until: Moment,
+    /// When the leader last proposed the entry of [`LogCheck`].
+    log_asked_at: Option<Moment>,
 }
 
 /// Each [`SwitchoverStep`], with the position that it waits for.
@@ -152,6 +155,7 @@ impl Switchover {
             step,
             since: view.now,
             until: view.now.after(budget),
+            log_asked_at: None,
         })
     }
 
@@ -290,7 +294,13 @@ impl Switchover {
 
     fn check_log(&mut self, view: &View<'_>, check: LogCheck, effects: &mut Effects) {
         match check {
+            // Raft refuses proposals at once while its quorum is late, so the leader would spin.
+            LogCheck::Due
+                if self
+                    .log_asked_at
+                    .is_some_and(|at| view.now.since(at) < TICK) => {}
             LogCheck::Due => {
+                self.log_asked_at = Some(view.now);
                 let purpose = Proposal::Service(view.name.clone());
                 let number = effects.propose(purpose, Command::Batch(Vec::new()));
                 self.step = Step::CheckLog(LogCheck::Proposed { number });
@@ -300,12 +310,12 @@ impl Switchover {
         }
     }
 
-    /// Notes that the log has committed the proposal with this number.
-    pub fn on_committed(&mut self, number: u64) {
+    /// Notes the outcome of the proposal with this number. None means that it is unknown.
+    pub fn on_outcome(&mut self, number: u64, outcome: Option<&Outcome>) {
         if let Step::CheckLog(check) = &mut self.step
             && *check == (LogCheck::Proposed { number })
         {
-            *check = LogCheck::Committed;
+            *check = outcome.map_or(LogCheck::Due, |_| LogCheck::Committed);
         }
     }
 

@@ -108,6 +108,21 @@ const PAUSED: PrimaryState = PrimaryState::Quiesced(Epoch(1));
 const FENCED: PrimaryState = PrimaryState::Idle(Epoch(1));
 
 #[test]
+fn a_check_of_the_log_without_an_outcome_is_repeated() {
+    let mut of = Move::asked_for();
+    let asked = of.to(90, None);
+    of.to(90, asked);
+    let (proposal, _) = of.bench.proposed.pop().expect("the check");
+    let outcome = None;
+    of.bench
+        .tell(ControllerInput::Outcome { proposal, outcome });
+    assert_eq!(of.from(HOLDS, 90), (true, false), "writes go on");
+    of.ticks(2);
+    of.bench.pass_log_check();
+    assert_eq!(of.from(HOLDS, 90), (true, true));
+}
+
+#[test]
 fn a_void_promotion_is_proposed_again_on_new_positions() {
     let mut of = Move::new();
     of.from(PAUSED, 100);
