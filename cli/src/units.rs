@@ -240,6 +240,11 @@ impl Units {
             let text = format!("[Service]\nReadWritePaths=-{}\n", directory.display());
             changed |= self.drop_in("tenure-helper@.service", service, &text)?;
         }
+        if part.needs_network {
+            let text = "[Service]\nRestrictAddressFamilies=AF_INET AF_INET6 AF_NETLINK\n";
+            let name = network_drop_in_name(service);
+            changed |= self.named_drop_in("tenure-helper@.service", &name, text)?;
+        }
         // systemd would keep the port of a dead server open, which delays a failover by seconds.
         let activation = unit.replace(".service", ".socket");
         if self.systemctl(&["is-enabled", &activation]).is_ok() {
@@ -263,7 +268,11 @@ impl Units {
             .flatten()
             .map(|entry| entry.path())
         {
-            let names = [drop_in_name(service), tls_drop_in_name(service)];
+            let names = [
+                drop_in_name(service),
+                tls_drop_in_name(service),
+                network_drop_in_name(service),
+            ];
             let removed = names.map(|name| fs::remove_file(directory.join(name)).is_ok());
             if removed.contains(&true) {
                 let _has_others = fs::remove_dir(directory);
@@ -312,6 +321,10 @@ fn drop_in_name(service: &ServiceName) -> String {
 
 fn tls_drop_in_name(service: &ServiceName) -> String {
     format!("tenure-adopt-{service}.tls.conf")
+}
+
+fn network_drop_in_name(service: &ServiceName) -> String {
+    format!("tenure-adopt-{service}.network.conf")
 }
 
 /// A file of a service in the directory of the configuration.

@@ -38,9 +38,9 @@ impl HistoryId {
         Self(format!("epoch {epoch}").into())
     }
 
-    /// The epoch, if the name is one of [`Self::of_epoch`].
+    /// The epoch, if the name is one of [`Self::of_epoch`], or begins with one and a space.
     pub(crate) fn epoch(&self) -> Option<crate::Epoch> {
-        let number = self.0.strip_prefix("epoch ")?;
+        let number = self.0.strip_prefix("epoch ")?.split(' ').next()?;
         number.parse().ok().map(crate::Epoch)
     }
 

@@ -271,6 +271,8 @@ impl Checker<'_> {
             endpoint,
             preference: service.preference,
             on_stop,
+            durable_proxies: service.durable_proxies,
+            default_for_checks: service.default_for_checks,
             settings: service.settings,
         };
         // The program names its stores only later.

@@ -76,6 +76,10 @@ pub(super) struct Service {
     #[serde(default = "hand_over")]
     pub(super) on_stop: String,
     #[serde(default)]
+    pub(super) durable_proxies: bool,
+    #[serde(default)]
+    pub(super) default_for_checks: bool,
+    #[serde(default)]
     pub(super) settings: toml::Table,
 }
 

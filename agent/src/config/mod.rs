@@ -18,7 +18,7 @@ use tenure_core::{
     Attributes, BarrierKind, Endpoint, InstanceRole, NodeName, Note, ServiceName, Zone,
 };
 
-use crate::driver::Barriers;
+use crate::driver::{Barriers, DriverKind, ProxyBarriers};
 
 /// Why a configuration was not accepted. A retry cannot help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -123,7 +123,21 @@ pub(crate) struct ServiceConfig {
     /// The instance's preference for promotion. None keeps the value that the cluster has stored.
     pub(crate) preference: Option<u32>,
     pub(crate) on_stop: OnStop,
+    /// Whether the service's proxies send the barriers that its driver only offers.
+    pub(crate) durable_proxies: bool,
+    /// Whether the checks that name no service are about this one.
+    pub(crate) default_for_checks: bool,
     pub(crate) settings: toml::Table,
+}
+
+impl ServiceConfig {
+    fn has_barriers_of(&self, kind: &DriverKind) -> bool {
+        match kind.barriers {
+            ProxyBarriers::None => false,
+            ProxyBarriers::Usual(_) => true,
+            ProxyBarriers::Optional(_) => self.durable_proxies,
+        }
+    }
 }
 
 /// The fields of [`InstanceFacts`](tenure_core::InstanceFacts) that follow from the agent's file.
@@ -156,7 +170,7 @@ impl std::fmt::Debug for ServiceConfig {
 #[derive(Debug, Clone, PartialEq)]
 pub struct AgentConfig {
     path: PathBuf,
-    pub(crate) kinds: Vec<crate::driver::DriverKind>,
+    pub(crate) kinds: Vec<DriverKind>,
     pub(crate) cluster: String,
     pub(crate) servers: Vec<Endpoint>,
     pub(crate) node: NodeName,
@@ -223,10 +237,7 @@ impl AgentConfig {
     ///
     /// # Errors
     /// As for [`AgentConfig::load`], also if a service names a driver that is still unknown.
-    pub fn with_stores(
-        mut self,
-        stores: &[crate::driver::DriverKind],
-    ) -> Result<AgentConfig, AgentConfigError> {
+    pub fn with_stores(mut self, stores: &[DriverKind]) -> Result<AgentConfig, AgentConfigError> {
         self = self.with_barriers_of(stores)?;
         for (at, service) in self.services.iter().enumerate() {
             let key = format!("services[{at}]");
@@ -242,7 +253,7 @@ impl AgentConfig {
     /// As for [`AgentConfig::load`].
     pub fn with_barriers_of(
         mut self,
-        stores: &[crate::driver::DriverKind],
+        stores: &[DriverKind],
     ) -> Result<AgentConfig, AgentConfigError> {
         self.kinds.extend(stores);
         for proxy in &self.proxies {
@@ -253,11 +264,11 @@ impl AgentConfig {
 
     /// The files with passwords that the proxies read, given the drivers of these stores.
     #[must_use]
-    pub fn password_files_of_proxies(&self, stores: &[crate::driver::DriverKind]) -> Vec<PathBuf> {
+    pub fn password_files_of_proxies(&self, stores: &[DriverKind]) -> Vec<PathBuf> {
         let sends_barriers = |service: &ServiceName| {
             let own = self.services.iter().find(|own| own.name == *service);
             let kind = own.and_then(|own| stores.iter().find(|kind| kind.name == own.driver));
-            kind.is_some_and(|kind| kind.barriers.is_some())
+            kind.is_some_and(|kind| kind.barriers.are_usual())
         };
         let of_proxy = |proxy: &ProxyConfig| {
             let inherited = self.inherited_by(proxy);
@@ -282,7 +293,7 @@ impl AgentConfig {
             .find(|service| service.name == proxy.service);
         let mut barriers = BTreeMap::new();
         for kind in &self.kinds {
-            let Some(make) = kind.barriers else {
+            let Some(make) = kind.barriers.maker() else {
                 continue;
             };
             let own = own.filter(|service| service.driver == kind.name);
@@ -307,12 +318,22 @@ impl AgentConfig {
             .services
             .iter()
             .find(|service| service.name == proxy.service)?;
+        let kind = self.kinds.iter().find(|kind| kind.name == own.driver);
+        let is_lent = !has_login && kind.is_none_or(|kind| kind.barriers.are_usual());
         let mut settings = own.settings.clone();
         settings.retain(|key, _| {
             ["tls", "renamed", "replication_username"].contains(&key)
-                || (LOGIN.contains(&key) && !has_login)
+                || (LOGIN.contains(&key) && is_lent)
         });
         Some(settings)
+    }
+
+    /// The service of the checks that name none: the first that asks for it, or else the only one.
+    pub(crate) fn default_for_checks(&self) -> Option<&ServiceName> {
+        let mut all = self.services.iter();
+        let only = self.services.first().filter(|_| self.services.len() == 1);
+        let service = all.find(|service| service.default_for_checks).or(only)?;
+        Some(&service.name)
     }
 
     /// Whether the file has any proxy.
@@ -348,7 +369,7 @@ impl AgentConfig {
                 .filter(|proxy| proxy.service == service.name);
             let facts = ConfiguredFacts {
                 published: proxies.find_map(|proxy| proxy.publish.clone()),
-                barrier: match kind.filter(|kind| kind.barriers.is_some()) {
+                barrier: match kind.filter(|kind| service.has_barriers_of(kind)) {
                     Some(kind) => BarrierKind::Driver(Note::truncated(kind.name)),
                     None => BarrierKind::None,
                 },

@@ -120,5 +120,34 @@ impl std::fmt::Display for PortSet {
 /// Makes a [`Barrier`] for the primary at an endpoint. It connects to nothing yet.
 pub type Barriers = Arc<dyn Fn(&Endpoint) -> Box<dyn Barrier> + Send + Sync>;
 
-/// The type of [`Kind::barriers`](super::DriverKind::barriers).
+/// Whether the proxies of a kind of store are durable.
+#[derive(Debug, Clone, Copy)]
+pub enum ProxyBarriers {
+    /// The store answers a write only when its replicas have it, or it has no replicas.
+    None,
+    /// A failover can lose any write without them. A proxy may use the login of its node's agent.
+    Usual(MakeBarriers),
+    /// They close a narrow gap at a high cost, so a service asks for them with `durable_proxies`. A
+    /// proxy needs a login of its own.
+    Optional(MakeBarriers),
+}
+
+impl ProxyBarriers {
+    /// The function that makes the barriers, if the store has any.
+    #[must_use]
+    pub fn maker(self) -> Option<MakeBarriers> {
+        match self {
+            Self::None => None,
+            Self::Usual(make) | Self::Optional(make) => Some(make),
+        }
+    }
+
+    /// Whether a proxy is durable unless its operator says otherwise.
+    #[must_use]
+    pub fn are_usual(self) -> bool {
+        matches!(self, Self::Usual(_))
+    }
+}
+
+/// Checks a proxy's table `settings`, and makes its barriers.
 pub type MakeBarriers = fn(toml::Table) -> Result<Barriers, SettingsError>;

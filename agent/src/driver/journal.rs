@@ -91,9 +91,8 @@ impl<N: Notes> Journal<N> {
     ///
     /// # Errors
     /// [`StoreError::Local`]. A retry is safe.
-    pub async fn flush(&mut self) -> Result<(), StoreError> {
-        let flushing = self.shared.lock().file.flush();
-        flushing.await
+    pub fn flush(&mut self) -> impl Future<Output = Result<(), StoreError>> + Send + use<N> {
+        self.shared.lock().file.flush()
     }
 }
 

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use tenure_client::store::StoreError;
 
-use super::helper::HelperOperations;
+use super::helper::{HelperConfig, HelperOperations};
 pub use super::option_file::OptionFile;
 use super::{DriverFuture, Inspection};
 
@@ -28,6 +28,8 @@ pub struct MachinePart {
     pub without_proxy: Option<&'static str>,
     /// The settings with which a power cut loses nothing, as the database's configuration has them.
     pub durable_settings: &'static str,
+    /// The settings of a new service beyond the usual ones, as `tenure service add` takes them.
+    pub policy: &'static [&'static str],
     /// None if the agent never needs root for this database.
     pub helper: Option<HelperPart>,
 }
@@ -65,6 +67,8 @@ pub struct NewAccount<'a> {
 pub struct HelperPart {
     /// The helper's tasks.
     pub operations: HelperOperations,
+    /// Whether a task connects to another instance. The helper has no network otherwise.
+    pub needs_network: bool,
     /// How the name of the file with [`UnitSetup::login`] ends.
     pub login_file: &'static str,
     /// Says how to set up the server's unit. It changes nothing. The error names what the operator
@@ -84,6 +88,8 @@ pub struct AdoptedServer<'a> {
     pub address: SocketAddr,
     /// The agent's password. None if the operator has set the login in `agent.toml`.
     pub password: Option<&'a str>,
+    /// What the helper will know of it.
+    pub helper: &'a HelperConfig,
     /// Where [`UnitSetup::login`] will be.
     pub login_file: &'a Path,
 }

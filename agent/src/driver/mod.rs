@@ -44,7 +44,9 @@ pub mod settings;
 mod state_file;
 mod tools;
 
-pub use barrier::{Announcement, Barrier, Barriers, MakeBarriers, PortSet, Unconfirmed};
+pub use barrier::{
+    Announcement, Barrier, Barriers, MakeBarriers, PortSet, ProxyBarriers, Unconfirmed,
+};
 pub use finding::InspectionFinding;
 pub use journal::{Journal, JournalIntents, Notes};
 pub use long_step::{LongStep, LongStepState, StepProgress};
@@ -159,9 +161,8 @@ pub struct DriverKind {
     /// What `tenure adopt` needs to take the store over. None if it is no database, so that nobody
     /// adopts it or gives it back.
     pub machine: Option<&'static machine::MachinePart>,
-    /// Checks a proxy's table `settings`. None for a store that answers a write only when its
-    /// replicas have it.
-    pub barriers: Option<MakeBarriers>,
+    /// What a durable proxy sends before it passes a reply on.
+    pub barriers: ProxyBarriers,
     /// Whether only its own agent can stop an instance. The leader then replaces a primary whose
     /// agent is silent only if the instance does not answer either.
     pub needs_agent: bool,
@@ -184,7 +185,7 @@ impl PartialEq for DriverKind {
 pub const BUILT_IN: [DriverKind; 2] = [
     DriverKind {
         name: "command",
-        barriers: None,
+        barriers: ProxyBarriers::None,
         needs_agent: true,
         connects_to_others: false,
         make: command::make,
@@ -193,7 +194,7 @@ pub const BUILT_IN: [DriverKind; 2] = [
     },
     DriverKind {
         name: "peer",
-        barriers: None,
+        barriers: ProxyBarriers::None,
         needs_agent: false,
         connects_to_others: false,
         make: peer::make,

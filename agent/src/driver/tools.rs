@@ -102,8 +102,9 @@ pub struct Inspection {
     pub mode: Option<tenure_core::Mode>,
     /// What the instance would lose in a power cut. None if that is unknown.
     pub power_cut: Option<PowerCutLoss>,
-    /// Whether another program, such as Sentinel, would make failovers of its own.
-    pub has_rival: bool,
+    /// Set if another program, such as Sentinel, would make failovers of its own. It says so after
+    /// "because", and what to do.
+    pub rival: Option<&'static str>,
     /// What an operator must or should change.
     pub lacks: Vec<InspectionFinding>,
 }

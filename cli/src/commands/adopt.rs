@@ -37,19 +37,20 @@ use tenure_core::{Endpoint, ServiceName, Severity};
 /// What to adopt.
 #[derive(Debug, Default, Args)]
 #[command(after_help = "\
-Run this command as root on each database node. It finds the running Redis, Valkey, MariaDB or
-MySQL, and checks that Tenure can manage it. It then adds the database to agent.toml, with a proxy that
-leads to the primary. With the package, it also gives the agent the rights that it needs, and starts it.
+Run this command as root on each database node. It finds the running Redis, Valkey, MariaDB, MySQL or
+PostgreSQL, and checks that Tenure can manage it. It then adds the database to agent.toml, with a proxy
+that leads to the primary. With the package, it also gives the agent the rights that it needs, and
+starts it.
 
 On a server's machine, the command adds the service too. Once all instances are adopted, it starts the
 service on the one that the others replicate from, or that alone has data. Until then nothing changes
 in how the databases run or restart.
 
-The password of Redis is read from its usual configuration file. For MariaDB and MySQL, choose a
+The password of Redis is read from its usual configuration file. For the other databases, choose a
 password for the agent's account, the same on each node, and pass it with --password-file.
 
 A process gets no password unless it belongs to root, to you, or to the database's usual user, such
-as redis or mysql. If your database runs as another user, name that user with --user.
+as redis, mysql or postgres. If your database runs as another user, name that user with --user.
 
 The exit code is 1 if something must be fixed first. It is always safe to run the command again.
 
@@ -68,7 +69,8 @@ pub struct AdoptArgs {
     /// Trust the process on that port if it runs as this user, given by name or id
     #[arg(long, requires = "port", value_parser = listener::parse_user)]
     user: Option<u32>,
-    /// Name of the service that the database belongs to [default: redis-server or mysql-server]
+    /// Name of the service that the database belongs to [default: redis-server, mysql-server or
+    /// postgres-server]
     #[arg(long, value_name = "NAME", requires = "port")]
     service: Option<ServiceName>,
     #[command(flatten)]

@@ -12,6 +12,7 @@ use crate::{
     exit::{CommandError, Exit},
     home::Home,
     output::{lines, remark},
+    units::Units,
 };
 use clap::Args;
 use node::{Authority, Node};
@@ -23,9 +24,9 @@ use tenure_core::{ServiceName, State, wording};
 /// What to give back.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Run this once, as root on a server or as an operator. Every Redis, MariaDB and MySQL keeps its role
-and takes writes throughout. It gets plain replication and its former settings, and Tenure's accounts
-are removed. From then on nothing fails over.
+Run this once, as root on a server or as an operator. Every database keeps its role and takes writes
+throughout. It gets plain replication and its former settings. Tenure's accounts are removed, except in
+PostgreSQL, whose standbys go on replicating with that account. From then on nothing fails over.
 
 The proxies keep leading to the last primary, so that you can move your applications afterwards.
 The Sentinel port and DNS stop naming the service.
@@ -34,7 +35,7 @@ Example:
   tenure service leave
   tenure service leave redis-server --yes")]
 pub struct LeaveArgs {
-    /// Services that leave [default: all with Redis, MariaDB or MySQL]
+    /// Services that leave [default: all databases]
     services: Vec<ServiceName>,
     /// Do not ask for confirmation
     #[arg(long)]
@@ -142,6 +143,10 @@ async fn everywhere(
             }
         }
         said.extend(farewell(&state, service));
+    }
+    if !said.is_empty() && Units::find(&Home::find()).is_some() {
+        let hint = "Read `journalctl -u tenure-leave` on the primary's machine, which says whether anything is left for you to do.";
+        said.push(hint.to_owned());
     }
     // The cluster knows nothing of a database whose agent has never run.
     said.extend(node.release(Authority::Operator).await?);

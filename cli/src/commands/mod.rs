@@ -172,7 +172,7 @@ enum Command {
     /// Run this node's proxies; the package or the agent starts this
     #[command(hide = true)]
     Proxy(crate::proxy::ProxyArgs),
-    /// Do one task on the files of MariaDB or MySQL for the agent; systemd starts this
+    /// Do one task on the files of a database for the agent; systemd starts this
     #[command(hide = true)]
     Helper,
     /// Run a program on one machine at a time, with the others as standbys

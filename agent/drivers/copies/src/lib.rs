@@ -49,12 +49,12 @@ pub use peer::LossConsent;
 pub use repair::Rebuilt;
 pub use undo::{LeftRef, Trash, TrashedItem, Undone};
 
-use tenure_agent::driver::DriverKind;
+use tenure_agent::driver::{DriverKind, ProxyBarriers};
 
 /// The driver `files`.
 pub const FILES: DriverKind = DriverKind {
     name: "files",
-    barriers: None,
+    barriers: ProxyBarriers::None,
     tools: None,
     machine: None,
     needs_agent: false,
@@ -65,7 +65,7 @@ pub const FILES: DriverKind = DriverKind {
 /// The driver `git`.
 pub const GIT: DriverKind = DriverKind {
     name: "git",
-    barriers: None,
+    barriers: ProxyBarriers::None,
     tools: None,
     machine: None,
     needs_agent: false,

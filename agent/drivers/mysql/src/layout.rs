@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use tenure_agent::driver::datadir::{Aside, DataLayout, remove};
-use tenure_agent::driver::helper::{HelperCall, HelperTasks};
+use tenure_agent::driver::helper::{BackupTasks, HelperCall, HelperTasks};
 use tenure_agent::driver::process::Owner;
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_host::pinned::Pinned;
@@ -72,8 +72,7 @@ pub(crate) enum Task {
     ForgetCopy,
 }
 
-impl HelperTasks for Layout {
-    type Task = Task;
+impl BackupTasks for Layout {
     const PASSWORD_VARIABLE: &str = "MYSQL_PWD";
 
     fn may_read(&self, path: &Path) -> bool {
@@ -92,13 +91,19 @@ impl HelperTasks for Layout {
         ];
         Vec::from(argv.map(str::to_owned))
     }
+}
+
+impl HelperTasks for Layout {
+    type Task = Task;
+    type Answer = ();
 
     async fn carry_out(
         &self,
         task: Task,
-        _: &HelperCall,
+        call: &HelperCall,
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
+        call.owner_of(&self.datadir)?;
         match task {
             Task::ForgetCopy => forget_copy(&self.datadir, access),
         }

@@ -62,7 +62,9 @@ use std::time::Duration;
 use tenure_agent::driver::helper::{Donor, ReadOnlyStart};
 use tenure_agent::driver::process::Supervisor;
 use tenure_agent::driver::process::pid::LocalProcess;
-use tenure_agent::driver::{Driver, DriverKind, InstanceAt, Journal, LongStep, SettingsError};
+use tenure_agent::driver::{
+    Driver, DriverKind, InstanceAt, Journal, LongStep, ProxyBarriers, SettingsError,
+};
 use tenure_client::store::{FenceResult, Purpose, Reconciler, Store, StoreError, WriteAccess};
 use tenure_core::store::{
     Attempt, FenceKind, Goal, Next, Observation, Repairs, StoreRequest, Upkeep, warn,
@@ -83,7 +85,7 @@ use settings::Settings;
 /// The driver `mysql`, for [`AgentConfig::with_stores`](tenure_agent::AgentConfig::with_stores).
 pub const KIND: DriverKind = DriverKind {
     name: machine::DRIVER,
-    barriers: None,
+    barriers: ProxyBarriers::None,
     needs_agent: false,
     connects_to_others: true,
     make,

@@ -27,8 +27,10 @@ pub(crate) const MACHINE: MachinePart = MachinePart {
     },
     without_proxy: None,
     durable_settings: "`innodb_flush_log_at_trx_commit = 1`",
+    policy: &[],
     helper: Some(HelperPart {
-        operations: HelperOperations::of::<Layout>(),
+        operations: HelperOperations::with_backups::<Layout>(),
+        needs_network: false,
         login_file: "stop.cnf",
         set_up,
         read_only_file,
@@ -166,7 +168,15 @@ mod tests {
 
     #[test]
     fn the_stop_command_gets_its_login_from_a_file() {
+        let helper = tenure_agent::driver::helper::HelperConfig {
+            driver: "mysql".to_owned(),
+            unit: "mysql.service".to_owned(),
+            user: 100,
+            socket: "/run/mysqld/mysqld.sock".into(),
+            layout: toml::Table::new(),
+        };
         let mut server = AdoptedServer {
+            helper: &helper,
             version: "8.4.3",
             address: "10.0.0.1:3307".parse().unwrap(),
             password: Some("se\"cret"),

@@ -63,7 +63,9 @@ use std::time::Duration;
 
 use tenure_agent::driver::net::host_and_port;
 use tenure_agent::driver::process::Supervisor;
-use tenure_agent::driver::{Driver, DriverKind, InstanceAt, Journal, LongStep, SettingsError};
+use tenure_agent::driver::{
+    Driver, DriverKind, InstanceAt, Journal, LongStep, ProxyBarriers, SettingsError,
+};
 use tenure_client::clock;
 use tenure_client::store::{
     Attempt, FenceKind, FenceResult, Goal, Next, Observation, Purpose, Reconciler, Repairs, Store,
@@ -88,7 +90,7 @@ pub use tools::sentinels::{AskSentinelError, SentinelView, ask_sentinel};
 /// The driver `redis`, for [`AgentConfig::with_stores`](tenure_agent::AgentConfig::with_stores).
 pub const KIND: DriverKind = DriverKind {
     name: "redis",
-    barriers: Some(proxy::barrier::barriers),
+    barriers: ProxyBarriers::Usual(proxy::barrier::barriers),
     needs_agent: false,
     connects_to_others: true,
     make,

@@ -17,7 +17,7 @@ async fn only_a_primary_with_the_data_of_the_first_barrier_confirms_more() {
         mut servers,
         mut drivers,
     } = Group::protected_pair().await;
-    let make = tenure_redis::KIND.barriers.unwrap();
+    let make = tenure_redis::KIND.barriers.maker().unwrap();
     let barriers = make(toml::Table::new()).unwrap();
     let [mut first, mut at_replica] = [0, 1].map(|at| barriers(&endpoint(&servers[at])));
     let all = &Vec::from_iter(servers.iter().map(endpoint));
@@ -88,7 +88,7 @@ async fn the_rights_in_the_documentation_are_enough_for_a_proxy() {
         username = "tenure-proxy"
         password = "PASSWORD"
     };
-    let barriers = tenure_redis::KIND.barriers.unwrap()(login).unwrap();
+    let barriers = tenure_redis::KIND.barriers.maker().unwrap()(login).unwrap();
     let all = Vec::from_iter(servers.iter().map(endpoint));
     let mut barrier = barriers(&all[0]);
     assert_eq!(barrier.confirm(&all).await, Ok(()));
@@ -125,7 +125,7 @@ async fn an_outsider_that_shows_the_address_of_a_member_confirms_nothing() {
         "--replica-announce-port",
         announced,
     ]);
-    let barriers = tenure_redis::KIND.barriers.unwrap()(toml::Table::new()).unwrap();
+    let barriers = tenure_redis::KIND.barriers.maker().unwrap()(toml::Table::new()).unwrap();
     let mut barrier = barriers(&all[0]);
     let mut observer = super::setup::driver(&outsider, PLAIN);
     see_linked(&mut observer).await;
@@ -147,7 +147,7 @@ async fn an_outsider_that_shows_the_address_of_a_member_confirms_nothing() {
 #[ignore = "needs redis-server"]
 async fn a_barrier_waits_for_as_many_replicas_as_the_primary_demands_now() {
     let mut group = Group::start(2, PLAIN).await;
-    let barriers = tenure_redis::KIND.barriers.unwrap()(toml::Table::new()).unwrap();
+    let barriers = tenure_redis::KIND.barriers.maker().unwrap()(toml::Table::new()).unwrap();
     let all = Vec::from_iter(group.servers.iter().map(endpoint));
     let mut barrier = barriers(&all[0]);
     group.servers[1].freeze();
@@ -169,7 +169,7 @@ async fn a_barrier_waits_for_as_many_replicas_as_the_primary_demands_now() {
 async fn the_first_replica_of_a_primary_ends_no_barrier() {
     let mut group = Group::start(1, PLAIN).await;
     group.servers.push(Server::start());
-    let barriers = tenure_redis::KIND.barriers.unwrap()(toml::Table::new()).unwrap();
+    let barriers = tenure_redis::KIND.barriers.maker().unwrap()(toml::Table::new()).unwrap();
     let all = Vec::from_iter(group.servers.iter().map(endpoint));
     let mut barrier = barriers(&all[0]);
     assert_eq!(barrier.confirm(&all).await, Ok(()));
@@ -187,7 +187,7 @@ async fn the_first_replica_of_a_primary_ends_no_barrier() {
 #[ignore = "needs redis-server"]
 async fn a_barrier_that_needs_no_replica_sends_a_message_only_before_a_pause() {
     let group = Group::start(1, PLAIN).await;
-    let barriers = tenure_redis::KIND.barriers.unwrap()(toml::Table::new()).unwrap();
+    let barriers = tenure_redis::KIND.barriers.maker().unwrap()(toml::Table::new()).unwrap();
     let all = [endpoint(&group.servers[0])];
     let mut barrier = barriers(&all[0]);
     for (is_announced, messages) in [(false, 1), (false, 1), (true, 2)] {
@@ -206,7 +206,7 @@ async fn a_job_is_put_back_although_memory_is_full() {
     let mut client = server.client();
     client.ask(&["RPUSH", "q", "other"]);
     assert!(client.ask(&["CONFIG", "SET", "maxmemory", "1"]).is("OK"));
-    let barriers = tenure_redis::KIND.barriers.unwrap()(toml::Table::new()).unwrap();
+    let barriers = tenure_redis::KIND.barriers.maker().unwrap()(toml::Table::new()).unwrap();
     let mut session = barriers(&endpoint(&server)).sessions()();
     let mut request = *b"*3\r\n$5\r\nBRPOP\r\n$1\r\nq\r\n$1\r\n0\r\n";
     session.forward(&mut request, Forward::All);

@@ -277,7 +277,7 @@ async fn an_orderly_fence_confirms_a_paused_barrier_and_refuses_no_paused_writer
         servers,
         mut drivers,
     } = Group::protected_pair().await;
-    let barriers = tenure_redis::KIND.barriers.unwrap()(toml::Table::new()).unwrap();
+    let barriers = tenure_redis::KIND.barriers.maker().unwrap()(toml::Table::new()).unwrap();
     let all = Vec::from_iter(servers.iter().map(endpoint));
     let mut barrier = barriers(&all[0]);
     assert_eq!(barrier.confirm(&all).await, Ok(()));

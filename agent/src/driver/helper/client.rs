@@ -4,6 +4,7 @@ use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tenure_client::store::{StoreError, WriteAccess};
 use tokio::io::AsyncWriteExt as _;
@@ -59,14 +60,18 @@ impl Helper {
     ///
     /// # Errors
     /// The helper's failure, or the lack of an answer.
-    pub async fn ask(
+    pub async fn ask<Answer: DeserializeOwned>(
         &self,
         task: impl Serialize,
         within: Duration,
-        access: &WriteAccess,
-    ) -> Result<(), StoreError> {
-        let task = serde_json::to_value(task).map_err(io::Error::from)?;
-        self.run(Task::OfDriver(task), within, access).await
+        _: &WriteAccess,
+    ) -> Result<Answer, StoreError> {
+        let task = Task::OfDriver(serde_json::to_value(task).map_err(io::Error::from)?);
+        let mut answer = Vec::new();
+        let running = async { receive(self.begin(&task).await?, &mut answer).await };
+        let ended = tokio::time::timeout(within, running).await;
+        ended.map_err(|_| StoreError::timed_out("the helper", within))??;
+        Ok(serde_json::from_slice(&answer).map_err(io::Error::from)?)
     }
 
     pub(super) async fn begin(&self, task: &Task) -> io::Result<UnixStream> {

@@ -5,9 +5,9 @@
 //! driver, which directory and which unit that concerns. So an attacker who controls the agent gets
 //! what the database's user has, and not root.
 //!
-//! Every driver gets the same tasks: reading a file, sending and receiving a backup, swapping the
-//! data directory, and making the server start read-only. Its [`DataLayout`] names the files and
-//! the programs for those, and [`HelperTasks`] adds tasks of its own.
+//! [`HelperTasks`] are a driver's own. With [`BackupTasks`] it also gets those for reading a file,
+//! sending and receiving a backup, swapping the data directory, and making the server start
+//! read-only. Its [`DataLayout`] names the files and the programs for them.
 //!
 //! [`DataLayout`]: super::datadir::DataLayout
 
@@ -17,5 +17,7 @@ mod serve;
 mod transfer;
 
 pub use client::{ANSWER_WITHIN, Helper, ReadOnlyStart, open};
-pub use serve::{HelperCall, HelperConfig, HelperOperations, HelperTasks, serve_helper};
+pub use serve::{
+    BackupTasks, HelperCall, HelperConfig, HelperOperations, HelperTasks, serve_helper,
+};
 pub use transfer::{CopyLogin, Donor};

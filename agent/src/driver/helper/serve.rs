@@ -14,7 +14,7 @@ use tenure_host::pinned;
 use tokio::io::BufReader;
 use tokio::net::UnixStream;
 
-use super::frames::{Task, read_line, receive, send_chunks, send_outcome};
+use super::frames::{Task, line, read_line, receive, send_chunks, send_outcome};
 use crate::driver::datadir::{self, DataLayout, StreamEnd, beside};
 use crate::driver::option_file::OptionFile;
 use crate::driver::process::{Owner, RunningProgram};
@@ -32,29 +32,22 @@ pub struct HelperConfig {
     pub user: u32,
     /// The server's Unix socket.
     pub socket: PathBuf,
-    /// The driver's [`DataLayout`].
+    /// The driver's [`HelperTasks`].
     pub layout: toml::Table,
 }
 
-/// What the helper does for one driver, besides the tasks that all have.
+/// What the helper does for one driver.
 ///
 /// `self` comes from root's record, but the server has named the paths in it. A task comes from the
-/// agent, so it must name no path and no program.
-pub trait HelperTasks: DataLayout {
+/// agent, so root must take no path and no program from it.
+pub trait HelperTasks: DeserializeOwned + Send + Sync + 'static {
     /// The driver's own tasks.
     type Task: DeserializeOwned + Send;
+    /// What the agent gets when a task has succeeded.
+    type Answer: Serialize + Send;
 
-    /// Whether the agent may read this file. The helper also checks that the file belongs to the
-    /// database's user.
-    fn may_read(&self, path: &Path) -> bool;
-
-    /// The program that prints a backup of the running server, which it reaches at `socket`.
-    fn backup_program(socket: &Path, user: &str) -> Vec<String>;
-
-    /// The variable of the environment in which that program gets the password.
-    const PASSWORD_VARIABLE: &str;
-
-    /// Carries out a task as root. The data directory is known to belong to the database's user.
+    /// Carries out a task as root. It must ask [`HelperCall::owner_of`] before it touches a
+    /// directory.
     ///
     /// # Errors
     /// Why the task has failed. The agent gets the text.
@@ -63,7 +56,21 @@ pub trait HelperTasks: DataLayout {
         task: Self::Task,
         call: &HelperCall,
         access: &WriteAccess,
-    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+    ) -> impl Future<Output = Result<Self::Answer, StoreError>> + Send;
+}
+
+/// What the helper must know to read files and to pass backups on, for a database that cannot copy
+/// itself over the network.
+pub trait BackupTasks: HelperTasks + DataLayout {
+    /// The variable of the environment in which [`Self::backup_program`] gets the password.
+    const PASSWORD_VARIABLE: &str;
+
+    /// Whether the agent may read this file. The helper also checks that the file belongs to the
+    /// database's user.
+    fn may_read(&self, path: &Path) -> bool;
+
+    /// The program that prints a backup of the running server, which it reaches at `socket`.
+    fn backup_program(socket: &Path, user: &str) -> Vec<String>;
 }
 
 type Stream = BufReader<UnixStream>;
@@ -75,9 +82,15 @@ pub struct HelperOperations(
 );
 
 impl HelperOperations {
-    /// The operations for servers whose files an `L` describes.
+    /// Only the driver's own tasks, for servers whose files an `L` describes.
     #[must_use]
     pub const fn of<L: HelperTasks>() -> Self {
+        Self(|task, call, stream| Box::pin(carry_out_own::<L>(task, call, stream)))
+    }
+
+    /// Also the tasks that read files and pass backups on.
+    #[must_use]
+    pub const fn with_backups<L: BackupTasks>() -> Self {
         Self(|task, call, stream| Box::pin(carry_out::<L>(task, call, stream)))
     }
 }
@@ -110,7 +123,23 @@ pub async fn serve_helper(
     send_outcome(&outcome.map_err(|why| why.to_string()), stream).await
 }
 
-async fn carry_out<L: HelperTasks>(
+async fn carry_out_own<L: HelperTasks>(
+    task: Task,
+    call: &HelperCall,
+    stream: &mut Stream,
+) -> Result<(), StoreError> {
+    let Task::OfDriver(task) = task else {
+        let why = "the helper has no such task for this driver";
+        return Err(StoreError::Blocked(why.to_owned()));
+    };
+    let layout: L = (call.config.layout.clone().try_into()).map_err(io::Error::other)?;
+    let task = serde_json::from_value(task).map_err(io::Error::from)?;
+    let access = WriteAccess::for_operator();
+    let answer = layout.carry_out(task, call, &access).await?;
+    Ok(send_chunks(line(&answer)?.as_slice(), stream).await?)
+}
+
+async fn carry_out<L: BackupTasks>(
     task: Task,
     call: &HelperCall,
     stream: &mut Stream,
@@ -162,11 +191,7 @@ async fn carry_out<L: HelperTasks>(
                 .map_err(|why| StoreError::file("cannot write", &file.path, why)),
             None => Ok(()),
         },
-        Task::OfDriver(task) => {
-            let task = serde_json::from_value(task).map_err(io::Error::from)?;
-            call.owner_of(datadir)?;
-            layout.carry_out(task, call, access).await
-        }
+        Task::OfDriver(_) => carry_out_own::<L>(task, call, stream).await,
     }
 }
 
@@ -266,7 +291,7 @@ impl HelperCall {
         })
     }
 
-    fn open(&self, layout: &impl HelperTasks, path: &Path) -> io::Result<File> {
+    fn open(&self, layout: &impl BackupTasks, path: &Path) -> io::Result<File> {
         if !layout.may_read(path) {
             return Err(io::Error::other(
                 "the helper does not know this file. If you have moved the logs, run `tenure adopt` again",
@@ -281,7 +306,11 @@ impl HelperCall {
         Ok(file)
     }
 
-    async fn systemctl(&self, verb: &str) -> Result<(), StoreError> {
+    /// Runs `systemctl` with this verb for the server's unit, and waits for it.
+    ///
+    /// # Errors
+    /// What `systemctl` has said. A retry is safe.
+    pub async fn systemctl(&self, verb: &'static str) -> Result<(), StoreError> {
         let argv = ["systemctl", verb, "--", &self.config.unit].map(str::to_owned);
         RunningProgram::spawn(&argv, Stdio::null(), &[], None)?
             .finish()

@@ -102,9 +102,9 @@ impl ConnectionError {
                 what: format!("the login at {endpoint}"),
                 answer: denial.to_string(),
             },
-            Self::Server { code, message } => StoreError::Refused {
+            error @ Self::Server { .. } => StoreError::Refused {
                 what: format!("{what} at {endpoint}"),
-                answer: format!("{message} (error {code})"),
+                answer: error.to_string(),
             },
         }
     }
@@ -123,6 +123,7 @@ impl std::fmt::Display for ConnectionError {
                 tenure_core::Millis::from(*within)
             ),
             Self::Denied(denial) => write!(f, "{denial}"),
+            Self::Server { code: 0, message } => write!(f, "{message}"),
             Self::Server { code, message } => write!(f, "{message} (error {code})"),
         }
     }

@@ -199,6 +199,7 @@ async fn add_helper(
         version: store.found.version.as_deref().unwrap_or_default(),
         address: store.address,
         password: store.password.as_deref(),
+        helper: config,
         login_file: &own_file(&store.service, part.login_file),
     };
     let unit = (part.set_up)(&server).map_err(CommandError::invalid)?;

@@ -77,7 +77,9 @@ async fn policy(store: &mut Store) -> String {
         attached => u32::try_from(attached).unwrap_or(u32::MAX),
     };
     let mode = mode_for(replicas, primary.mode);
-    format!("kind=primary replicas={replicas} mode={mode}")
+    let usual = format!("kind=primary replicas={replicas} mode={mode}");
+    let own = store.database.machine.policy.iter();
+    own.fold(usual, |policy, setting| format!("{policy} {setting}"))
 }
 
 /// The mode of a new service, which is never weaker than the one that its store has already.
@@ -223,9 +225,7 @@ async fn start(
         return Ok(());
     };
     let primary = match next {
-        _ if store.found.has_rival => {
-            Err("Sentinel monitors it. Follow docs/guides/sentinel.md".to_owned())
-        }
+        _ if store.found.rival.is_some() => Err(store.found.rival.unwrap_or_default().to_owned()),
         AdoptionStep::StartOn(primary) if args.options.no_start => Err(format!(
             "of --no-start. Run `tenure service start {service} --on {primary}`"
         )),

@@ -189,6 +189,8 @@ pub struct RealPlan {
     pub name: &'static str,
     /// The kinds of step that must be taken in a long run, as the first word of their `Debug` form.
     pub steps: &'static [&'static str],
+    /// The kinds of observation that only this store gives, one on each line. They must occur too.
+    pub shapes: &'static str,
 }
 
 /// The seeds that follow those of `cargo test`. With them every event must occur.
@@ -213,7 +215,7 @@ pub fn check(mut seeds: Seeds, real: Option<RealPlan>) -> Outages {
     println!("{}", tally.figures(began.elapsed()));
     let missing = match real {
         None if tally.runs >= ENOUGH => tally.missing(),
-        Some(real) if tally.runs >= ENOUGH / 4 => tally.missing_steps(real.steps),
+        Some(real) if tally.runs >= ENOUGH / 4 => tally.missing_of(real),
         None | Some(_) => Vec::new(),
     };
     assert!(

@@ -174,10 +174,12 @@ impl Tally {
         )
     }
 
-    /// The kinds of step that were never taken.
-    pub fn missing_steps(&self, steps: &[&'static str]) -> Vec<&'static str> {
+    /// The kinds of step that a real plan has never taken, and its shapes that were never seen.
+    pub fn missing_of(&self, real: super::RealPlan) -> Vec<&'static str> {
         let is_missing = |step: &&str| !self.happened.contains_key(&format!("step: {step}"));
-        steps.iter().copied().filter(is_missing).collect()
+        let is_unseen = |shape: &&str| !self.happened.contains_key(*shape);
+        let steps = real.steps.iter().copied().filter(is_missing);
+        steps.chain(real.shapes.lines().filter(is_unseen)).collect()
     }
 
     /// The required events that never occurred.

@@ -12,6 +12,7 @@ const MYSQL: RealPlan = RealPlan {
     name: "mysql",
     // `CommitEmpty`, `DeleteEpoch`, `Depose` and `Rewind` need hundreds of seeds, so only longer
     // runs are sure to take them.
+    shapes: "",
     steps: &[
         "AskForCopy",
         "Attach",

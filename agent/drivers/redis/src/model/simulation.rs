@@ -11,6 +11,7 @@ const REDIS: RealPlan = RealPlan {
     flavor: Flavor::Redis,
     driver: driver_of::<RedisModel>,
     name: "redis",
+    shapes: "",
     steps: &[
         "Promote",
         "Admit",

@@ -88,7 +88,7 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
             .map(|(sync, save)| power_cut(&info, &sync, &save)),
         version: Some(process.version),
         follows,
-        has_rival,
+        rival: has_rival.then_some("Sentinel monitors it. Follow docs/guides/sentinel.md"),
         replicas: attached
             .map(|replica| format!("{}:{}", replica.host, replica.port))
             .collect(),

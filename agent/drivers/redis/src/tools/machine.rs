@@ -9,6 +9,7 @@ pub(crate) const MACHINE: MachinePart = MachinePart {
     account: AgentAccount::Existing { passwords },
     without_proxy: Some("send WAIT after their writes"),
     durable_settings: "`appendonly yes` and `appendfsync always`",
+    policy: &[],
     helper: None,
 };
 

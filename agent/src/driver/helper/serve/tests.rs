@@ -9,7 +9,6 @@ use tokio::io::AsyncWriteExt as _;
 use super::*;
 use crate::driver::BUILT_IN;
 use crate::driver::datadir::{Aside, NEW};
-use crate::driver::helper::frames::line;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Plain {
@@ -37,8 +36,7 @@ impl DataLayout for Plain {
     }
 }
 
-impl HelperTasks for Plain {
-    type Task = RemoveLog;
+impl BackupTasks for Plain {
     const PASSWORD_VARIABLE: &str = "PASSWORD";
 
     fn may_read(&self, path: &Path) -> bool {
@@ -49,13 +47,19 @@ impl HelperTasks for Plain {
         let datadir = socket.parent().unwrap().to_str().unwrap();
         Vec::from(["tar", "-cC", datadir, "."].map(str::to_owned))
     }
+}
+
+impl HelperTasks for Plain {
+    type Task = RemoveLog;
+    type Answer = ();
 
     async fn carry_out(
         &self,
         _: RemoveLog,
-        _: &HelperCall,
+        call: &HelperCall,
         _: &WriteAccess,
     ) -> Result<(), StoreError> {
+        call.owner_of(&self.datadir)?;
         Ok(fs::remove_file(self.datadir.join("log"))?)
     }
 }
