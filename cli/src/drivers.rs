@@ -8,6 +8,7 @@ use tenure_agent::driver::machine::MachinePart;
 pub const STORES: &[DriverKind] = &[
     tenure_redis::KIND,
     tenure_mysql::KIND,
+    tenure_postgres::KIND,
     tenure_copies::FILES,
     tenure_copies::GIT,
 ];
@@ -25,7 +26,7 @@ pub fn databases() -> impl Iterator<Item = Database> {
     STORES.iter().filter_map(|kind| {
         Some(Database {
             driver: kind.name,
-            has_durable_proxy: kind.barriers.is_some(),
+            has_durable_proxy: kind.barriers.are_usual(),
             machine: kind.machine?,
         })
     })

@@ -13,13 +13,14 @@ const SEEDS: u64 = 10_000;
 enum Store {
     Redis,
     Mysql,
+    Postgres,
 }
 
 /// Simulate controllers and agents in the model world, under random faults.
 #[derive(Debug, Args)]
 pub struct Simulate {
     /// Run this store's real plan against its model. Only the seeds whose worlds imitate that store
-    /// are run: a half of them for Redis, and a third for MySQL.
+    /// are run: a half of them for Redis, and a third for MySQL or PostgreSQL.
     #[arg(long, conflicts_with = "exhaustive")]
     store: Option<Store>,
     /// Try this many seeds, one per core at a time. The default is 10,000, or 1 with `--seed`.
@@ -70,6 +71,7 @@ impl Simulate {
             None => test("failover::faults::random_faults"),
             Some(Store::Redis) => with_real_plan("tenure-redis"),
             Some(Store::Mysql) => with_real_plan("tenure-mysql"),
+            Some(Store::Postgres) => with_real_plan("tenure-postgres"),
         };
         let mut command = command.env("TENURE_FAULTS_SHRINK", "1");
         let usual = if self.seed.is_some() { 1 } else { SEEDS };

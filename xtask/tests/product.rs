@@ -18,6 +18,7 @@ const CRATES: &[&str] = &[
     "server",
     "storage",
     "agent/drivers/mysql",
+    "agent/drivers/postgres",
     "agent/drivers/redis",
     "server/web",
 ];

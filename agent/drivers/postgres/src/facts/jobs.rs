@@ -1,0 +1,105 @@
+//! The work that outlasts one step, and when it may be tried again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tenure_agent::driver::rejoin::SavedWrites;
+use tenure_core::{Millis, Moment};
+
+/// The pause after a failure doubles from the first to the longest.
+const FIRST_PAUSE: Millis = Millis(250);
+const LONGEST_PAUSE: Millis = Millis(30_000);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Job {
+    Start,
+    Checkpoint,
+    CheckpointPrimary,
+    SaveTail,
+    Rewind,
+    Fetch,
+    Swap,
+    Rearchive,
+    ResumePooler,
+}
+
+/// What a job that has succeeded leaves for the memory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum JobOutput {
+    Done,
+    /// The server was not started, because somebody has shut it down.
+    LeftStopped,
+    Saved(SavedWrites),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Pause {
+    length: Millis,
+    until: Moment,
+    /// None if the job has succeeded, but without the effect that it is for.
+    failure: Option<String>,
+}
+
+/// The state of all jobs at the latest reading.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Jobs {
+    now: Moment,
+    running: BTreeSet<Job>,
+    pauses: BTreeMap<Job, Pause>,
+}
+
+impl Jobs {
+    pub(crate) fn pass(&mut self, now: Moment) {
+        self.now = now;
+    }
+
+    pub(crate) fn is_running(&self, job: Job) -> bool {
+        self.running.contains(&job)
+    }
+
+    /// Whether the job is neither running nor in the pause after its last try.
+    pub(crate) fn may_begin(&self, job: Job) -> bool {
+        let is_paused = |pause: &Pause| self.now < pause.until;
+        !self.is_running(job) && !self.pauses.get(&job).is_some_and(is_paused)
+    }
+
+    /// Why the latest try has failed.
+    pub(crate) fn failure(&self, job: Job) -> Option<&str> {
+        self.pauses.get(&job)?.failure.as_deref()
+    }
+
+    /// Whether a job is changing the files of the stopped server.
+    pub(crate) fn is_replacing(&self) -> bool {
+        self.is_running(Job::Rewind) || self.is_running(Job::Swap)
+    }
+
+    pub(crate) fn begin(&mut self, job: Job) {
+        self.running.insert(job);
+    }
+
+    /// Notes that a try has ended without the job's effect.
+    pub(crate) fn pause(&mut self, job: Job, failure: Option<String>) {
+        self.running.remove(&job);
+        let before = self.pauses.get(&job).map(|pause| pause.length);
+        let length = before.map_or(FIRST_PAUSE, |before| before.plus(before).min(LONGEST_PAUSE));
+        let until = self.now.after(length);
+        self.pauses.insert(
+            job,
+            Pause {
+                length,
+                until,
+                failure,
+            },
+        );
+    }
+
+    /// Notes that the job has had its effect, or is no longer wanted. The driver stops its task.
+    pub(crate) fn forget(&mut self, job: Job) {
+        self.running.remove(&job);
+        self.pauses.remove(&job);
+    }
+
+    /// Lets the next try begin at once, and leaves a running one alone.
+    pub(crate) fn end_pause(&mut self, job: Job) {
+        self.pauses.remove(&job);
+    }
+}

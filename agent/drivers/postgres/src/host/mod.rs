@@ -1,0 +1,291 @@
+//! What the agent does on the server's machine, past the server: it ends its processes, and changes
+//! its files.
+//!
+//! Each [`Task`] runs as the database's user, either in the agent or in the helper. Root does
+//! nothing but call `systemctl` for the server's unit. So the paths that the server has named, and
+//! the values that come from the agent, give nobody more than that user has.
+
+mod archive;
+mod exit;
+mod processes;
+mod replace;
+
+use std::fs::File;
+use std::io::Read as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tenure_agent::driver::datadir::{Aside, beside};
+use tenure_agent::driver::disk::on_disk;
+use tenure_agent::driver::helper::{ANSWER_WITHIN, HelperCall, HelperTasks};
+use tenure_agent::driver::process::Owner;
+use tenure_client::store::{StoreError, WriteAccess};
+use tenure_host::file_lock::FileLock;
+
+use crate::facts::snapshot::Values;
+use crate::facts::wal::{Lsn, SegmentRange, SegmentSize};
+use crate::facts::{Layout, Notes};
+use crate::memory::Stopped;
+use crate::settings::Settings;
+pub(crate) use exit::{ExitProof, find_postmaster};
+
+/// The names of a server's processes.
+pub(crate) const PROGRAMS: &[&str] = &["postgres", "postmaster"];
+/// How long a rewind or a copy may take.
+const REPLACED_WITHIN: Duration = Duration::from_secs(7 * 24 * 3_600);
+/// How long a standby may take to shut down before its files are changed.
+const SHUTS_DOWN_WITHIN: Duration = Duration::from_secs(300);
+
+/// It has no `Debug`, because it may hold a password.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Task {
+    /// Ends all processes, and makes the next start that of a standby. With a time, it first tries
+    /// a fast shutdown for that long.
+    Stop(Option<Duration>),
+    /// Checks that the server may start, and makes it start as a standby. The helper also starts
+    /// it.
+    Start(StartAfter),
+    WritePassfile(String),
+    /// Stops the server, runs `pg_rewind`, and adds these settings.
+    Rewind {
+        source: String,
+        settings: Values,
+    },
+    /// Runs `pg_basebackup` into a directory beside the data.
+    Fetch {
+        source: String,
+        mib_per_second: u16,
+    },
+    /// Stops the server, and puts that directory in the place of its data.
+    Swap(Aside),
+    Rearchive {
+        size: SegmentSize,
+        segments: Vec<SegmentRange>,
+        histories: Vec<u32>,
+    },
+}
+
+/// After which kind of stop the server is started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum StartAfter {
+    Any,
+    /// Not after an orderly shutdown, such as by `systemctl stop` or by an upgrade of its package.
+    Crash,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Answer {
+    Done,
+    Stopped(Stopped),
+    LeftStopped,
+}
+
+/// The part of `global/pg_control` that has had the same layout since version 11.
+#[derive(Debug, Clone, Copy)]
+struct Control {
+    state: u32,
+    checkpoint: Lsn,
+}
+
+impl Control {
+    const SHUT_DOWN: u32 = 1;
+    const SHUT_DOWN_IN_RECOVERY: u32 = 2;
+
+    fn read(datadir: &Path) -> Option<Self> {
+        let mut bytes = [0; 40];
+        let mut file = File::open(datadir.join("global/pg_control")).ok()?;
+        file.read_exact(&mut bytes).ok()?;
+        Some(Self {
+            state: u32::from_ne_bytes(bytes[16..20].try_into().ok()?),
+            checkpoint: Lsn(u64::from_ne_bytes(bytes[32..40].try_into().ok()?)),
+        })
+    }
+}
+
+/// Makes the server in this directory start as a standby.
+fn make_standby(datadir: &Path) -> Result<(), StoreError> {
+    let signal = datadir.join("standby.signal");
+    if signal.exists() {
+        return Ok(());
+    }
+    let created = File::create(&signal).and_then(|_| File::open(datadir)?.sync_all());
+    created.map_err(|why| StoreError::file("cannot create", &signal, why))
+}
+
+/// A lock that a program inherits as its input. So it outlasts an agent that is killed while the
+/// program goes on.
+struct Lock {
+    file: File,
+    _held: FileLock,
+}
+
+impl Lock {
+    fn take(datadir: &Path, ending: &str) -> Result<Self, StoreError> {
+        let path = beside(datadir, ending);
+        let mut options = File::options();
+        let opened = options
+            .read(true)
+            .append(true)
+            .create(true)
+            .mode(0o600)
+            .open(&path);
+        let file = opened.map_err(|why| StoreError::file("cannot open", &path, why))?;
+        let held = FileLock::acquire(file.try_clone()?).map_err(|_| StoreError::Stalled {
+            what: "an earlier rewind or copy is still running".to_owned(),
+        })?;
+        Ok(Self { file, _held: held })
+    }
+
+    /// For the files in the data directory.
+    fn of_data(datadir: &Path) -> Result<Self, StoreError> {
+        Self::take(datadir, "tenure-lock")
+    }
+
+    /// For the copy beside it.
+    fn of_copy(datadir: &Path) -> Result<Self, StoreError> {
+        Self::take(datadir, "tenure-copy-lock")
+    }
+}
+
+impl Layout {
+    /// Blocks until the task is done.
+    fn work(&self, task: Task, access: &WriteAccess) -> Result<Answer, StoreError> {
+        let datadir = &self.datadir;
+        match task {
+            Task::Stop(orderly) => {
+                let stopped = processes::stop(datadir, orderly, access)?;
+                // The fence holds on a full disk too, because the next start needs this file.
+                let _checked_at_the_start = make_standby(datadir);
+                return Ok(Answer::Stopped(stopped));
+            }
+            Task::Start(after) => {
+                let _locked = Lock::of_data(datadir)?;
+                let state = Control::read(datadir).map(|control| control.state);
+                let is_shut_down = matches!(
+                    state,
+                    Some(Control::SHUT_DOWN | Control::SHUT_DOWN_IN_RECOVERY)
+                );
+                if is_shut_down && after == StartAfter::Crash {
+                    return Ok(Answer::LeftStopped);
+                }
+                // `initdb` and `pg_basebackup` refuse a directory that is not empty.
+                if state.is_none() {
+                    return Err(StoreError::file(
+                        "there is no database in",
+                        datadir,
+                        "pg_control cannot be read",
+                    ));
+                }
+                make_standby(datadir)?;
+            }
+            Task::WritePassfile(text) => {
+                let file = self.passfile();
+                tenure_host::durable::write(&file, text.as_bytes())
+                    .map_err(|why| StoreError::file("cannot write", &file, why))?;
+            }
+            Task::Rewind { source, settings } => replace::rewind(self, &source, &settings, access)?,
+            Task::Fetch {
+                source,
+                mib_per_second,
+            } => replace::fetch(self, &source, mib_per_second, access)?,
+            Task::Swap(aside) => replace::swap(self, aside, access)?,
+            Task::Rearchive {
+                size,
+                segments,
+                histories,
+            } => {
+                archive::hand_over(datadir, size, &segments, &histories, access)?;
+            }
+        }
+        Ok(Answer::Done)
+    }
+
+    async fn work_as(
+        &self,
+        owner: Owner,
+        task: Task,
+        access: &WriteAccess,
+    ) -> Result<Answer, StoreError> {
+        let (layout, access) = (self.clone(), access.clone());
+        owner.act(move || layout.work(task, &access)).await
+    }
+}
+
+impl HelperTasks for Layout {
+    type Task = Task;
+    type Answer = Answer;
+
+    async fn carry_out(
+        &self,
+        task: Task,
+        call: &HelperCall,
+        access: &WriteAccess,
+    ) -> Result<Answer, StoreError> {
+        let owner = call.owner_of(&self.datadir)?;
+        // A unit with `Restart=` would otherwise start the server while its files are changed.
+        if matches!(task, Task::Rewind { .. } | Task::Swap(_)) {
+            call.systemctl("stop").await?;
+        }
+        let is_start = matches!(task, Task::Start(_));
+        let answer = self.work_as(owner, task, access).await?;
+        if is_start && answer == Answer::Done {
+            let _has_not_failed = call.systemctl("reset-failed").await;
+            call.systemctl("start").await?;
+        }
+        Ok(answer)
+    }
+}
+
+/// The agent's way to its server's machine.
+#[derive(Debug, Clone)]
+pub(crate) struct Host {
+    settings: Arc<Settings>,
+    /// Where the server has its files, and as whom it runs. None before it has answered once.
+    server: Option<(Layout, u32)>,
+}
+
+impl Host {
+    pub(crate) fn new(settings: &Arc<Settings>, notes: &Notes) -> Self {
+        let user = notes.postmaster.as_ref().map(|postmaster| postmaster.user);
+        Self {
+            settings: Arc::clone(settings),
+            server: notes.layout.clone().zip(user),
+        }
+    }
+
+    /// Carries out a task. It goes on if the future is dropped.
+    pub(crate) async fn ask(&self, task: Task, access: &WriteAccess) -> Result<Answer, StoreError> {
+        let within = match task {
+            Task::Stop(orderly) => orderly.unwrap_or_default() + processes::GONE_WITHIN * 2,
+            Task::Start(_) => self.settings.common.process.start_within,
+            Task::WritePassfile(_) | Task::Rearchive { .. } => ANSWER_WITHIN,
+            Task::Rewind { .. } | Task::Fetch { .. } | Task::Swap(_) => REPLACED_WITHIN,
+        };
+        if let Some(helper) = &self.settings.helper {
+            return helper.ask(task, within, access).await;
+        }
+        let Some((layout, user)) = self.server.clone() else {
+            let what =
+                "the agent has never reached the server, and so does not know its files".to_owned();
+            return Err(StoreError::Stalled { what });
+        };
+        let working = async {
+            let datadir = layout.datadir.clone();
+            let owner = on_disk(move || Owner::of(&datadir)).await?;
+            // The server has named this directory, and must not name that of another user.
+            if owner.user() != user {
+                return Err(StoreError::file(
+                    "cannot work in",
+                    &layout.datadir,
+                    "it does not belong to the database's user",
+                ));
+            }
+            layout.work_as(owner, task, access).await
+        };
+        let ended = tokio::time::timeout(within, working).await;
+        ended.map_err(|_| StoreError::timed_out("the work on the server's files", within))?
+    }
+}

@@ -1,0 +1,244 @@
+//! The driver of PostgreSQL 15 to 18: how the agent promotes, fences and attaches a server.
+//!
+//! `read.rs` asks the server, and `memory.rs` turns the answers into `facts/`. `plan/` chooses each
+//! step from those, and `run/` takes it. `sql.rs` has every statement that the agent sends, and
+//! `host/` all that it does past the server.
+//!
+//! # What it relies on
+//!
+//! * **The fence ends all processes** (`host/processes.rs`), because no setting makes a primary
+//!   refuse every write. The server then starts as a standby of nobody. `standby.signal` exists at
+//!   all times, which a running primary ignores, so any restart is a fence too.
+//! * So a server is promoted at most once in an epoch, and each epoch has one timeline. **A
+//!   position is that timeline and an LSN** (`facts/history.rs`). A standby counts the WAL that it
+//!   has received, because it has acknowledged it, and replays it before it takes writes. After a
+//!   start it has no position until it has replayed the WAL that it has.
+//! * **Commits wait for a quorum** of the members: `synchronous_standby_names = 'ANY n (…)'`. Only
+//!   a standby whose agent has compared it with this very primary has a name from that list
+//!   (`facts/names.rs`). The list is in force before a promotion, and is empty only if no commit is
+//!   meant to wait.
+//! * Each process is a new run. A primary that syncs each commit continues its earlier run if it
+//!   comes back with a position that it had a few seconds before.
+//! * Every instance keeps the WAL that the others and the archive need (`plan/slots.rs`).
+
+mod barrier;
+mod connection;
+mod facts;
+mod host;
+mod machine;
+mod memory;
+#[cfg(test)]
+mod model;
+mod plan;
+mod read;
+mod run;
+mod settings;
+mod sql;
+mod tools;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_agent::driver::health::Every;
+use tenure_agent::driver::process::Supervisor;
+use tenure_agent::driver::{
+    Driver, DriverKind, InstanceAt, Journal, LongStep, ProxyBarriers, SettingsError,
+};
+use tenure_client::store::{FenceResult, Purpose, Reconciler, Store, StoreError, WriteAccess};
+use tenure_core::store::{
+    Attempt, FenceKind, Goal, Next, Observation, Repairs, StoreRequest, Upkeep,
+};
+use tenure_core::{Endpoint, Epoch, Moment};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use connection::{Connection, Connector, Session};
+use facts::jobs::{Job, JobOutput};
+use facts::{Notes, Reading};
+use host::ExitProof;
+use memory::Memory;
+use plan::Step;
+use read::{Own, PrimaryWatch};
+use settings::Settings;
+
+/// The driver `postgres`, for [`AgentConfig::with_stores`](tenure_agent::AgentConfig::with_stores).
+pub const KIND: DriverKind = DriverKind {
+    name: machine::DRIVER,
+    barriers: ProxyBarriers::Optional(barrier::barriers),
+    needs_agent: false,
+    connects_to_others: true,
+    make,
+    tools: Some(tools::make),
+    machine: Some(&machine::MACHINE),
+};
+
+/// How long a server may be silent while its postmaster is busy, as in a storm of connections.
+const TIME_LIMIT: Duration = Duration::from_secs(10);
+
+/// One server: the [`Memory`], and the connections and tasks around it.
+struct Postgres {
+    settings: Arc<Settings>,
+    /// Change it only through [`Self::remember`].
+    memory: Memory,
+    /// The origin of the memory's time.
+    began: Instant,
+    journal: Journal<Notes>,
+    connector: Connector,
+    own: Option<Own>,
+    /// The connection to the primary that the instance is being attached to.
+    upstream: Option<(Endpoint, Connection)>,
+    primary_watch: Option<PrimaryWatch>,
+    upkeep: Every,
+    supervisor: Supervisor,
+    exit: ExitProof,
+    jobs: BTreeMap<Job, LongStep<(), JobOutput>>,
+    job_ended: Arc<Notify>,
+}
+
+fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsError> {
+    let settings = Arc::new(Settings::parse(instance, table)?);
+    let (journal, intents) = Journal::<Notes>::open(&settings.instance);
+    let (notes, connector) = (journal.notes().clone(), Connector::new(&settings));
+    let exit = ExitProof::new(connector.clone());
+    exit.watch(notes.postmaster.as_ref(), false);
+    let mut supervisor = Supervisor::new(
+        &settings.instance,
+        connector.endpoint.clone(),
+        settings.common.process.clone(),
+        TIME_LIMIT,
+        exit.clone(),
+        run::probe::MessageWriter(connector.clone()),
+    );
+    supervisor.managed = notes.is_managed();
+    let (run, presence) = (notes.reported_run, supervisor.presence());
+    let probe_times = Some(supervisor.probe_times());
+    let store = Postgres {
+        memory: Memory::new(Arc::clone(&settings), notes),
+        settings,
+        began: Instant::now(),
+        journal,
+        connector,
+        own: None,
+        upstream: None,
+        primary_watch: None,
+        upkeep: Every::default(),
+        supervisor,
+        exit,
+        jobs: BTreeMap::new(),
+        job_ended: Arc::default(),
+    };
+    Ok(Driver {
+        reconciler: Reconciler::new(store)
+            .after_run(run)
+            .with_log(intents)
+            .with_presence(presence),
+        copies: None,
+        probe_times,
+    })
+}
+
+impl Postgres {
+    /// Changes the memory at the present time, saves its notes, and lets the tasks follow it.
+    fn remember<T>(&mut self, change: impl FnOnce(&mut Memory, Moment) -> T) -> T {
+        let now = u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX);
+        let result = change(&mut self.memory, Moment(now));
+        let (known, wishes) = (self.memory.known(), self.memory.wishes());
+        if *self.journal.notes() != known.notes {
+            self.journal.note(|saved| saved.clone_from(&known.notes));
+        }
+        self.jobs.retain(|job, _| known.jobs.is_running(*job));
+        self.exit
+            .watch(known.notes.postmaster.as_ref(), wishes.is_exit_planned);
+        self.supervisor.keep_probing(wishes.probe);
+        if self.primary_watch.as_ref().map(|watch| &watch.endpoint) != wishes.watch.as_ref() {
+            self.primary_watch = wishes
+                .watch
+                .map(|primary| PrimaryWatch::start(self.connector.to(&primary)));
+        }
+        result
+    }
+}
+
+impl Store for Postgres {
+    type Facts = Reading;
+    type Step = Step;
+
+    async fn read(&mut self, purpose: Purpose<'_>) -> Result<Reading, StoreError> {
+        let answers = self.ask(purpose).await?;
+        Ok(self.remember(|memory, now| memory.interpret(answers, now)))
+    }
+
+    fn plan(reading: &Reading, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
+        plan::plan(reading, goal, attempt)
+    }
+
+    async fn run(
+        &mut self,
+        step: &Step,
+        reading: &Reading,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        self.run_step(step, reading, access).await
+    }
+
+    async fn fence(
+        &mut self,
+        kind: FenceKind,
+        access: &WriteAccess,
+    ) -> Result<FenceResult, StoreError> {
+        self.fence_server(kind, access).await
+    }
+
+    fn run_number(&self, _: &Reading) -> u64 {
+        self.memory.notes().runs.number()
+    }
+
+    fn report(&mut self, reading: Reading) -> Observation {
+        let seen = self.remember(|memory, now| memory.report(&reading, now));
+        let postmaster = self.memory.notes().postmaster.as_ref();
+        if reading.facts().is_some() {
+            self.supervisor.position = seen.position.clone();
+        }
+        self.supervisor
+            .saw(&seen, postmaster.map(|postmaster| postmaster.pid));
+        seen
+    }
+
+    fn repairs(reading: &Reading, upkeep: Upkeep<'_>) -> Repairs<Step> {
+        plan::repairs(reading, upkeep)
+    }
+
+    async fn answers(&mut self, primary: &Endpoint) -> Result<Option<bool>, StoreError> {
+        let opened = self.connector.to(primary).open(Session::Other).await;
+        Ok(Some(opened.err().is_none_or(|why| why.is_answer())))
+    }
+
+    fn rebuild(&mut self, epoch: Epoch) -> Result<(), StoreError> {
+        self.remember(|memory, _| memory.rebuild(epoch));
+        Ok(())
+    }
+
+    async fn changed(&mut self) {
+        self.job_ended.notified().await;
+    }
+
+    async fn accept(&mut self, request: &mut StoreRequest) -> Result<(), StoreError> {
+        self.supervisor.accept(request).await?;
+        self.remember(|memory, _| memory.accept(request));
+        Ok(())
+    }
+
+    fn concluded(
+        &mut self,
+        request: &StoreRequest,
+        outcome: Result<Option<&Reading>, &StoreError>,
+    ) {
+        if outcome.is_ok() {
+            self.supervisor.fulfilled(request);
+            self.upstream = None;
+        }
+        let outcome = outcome.map(|reading| reading.and_then(Reading::facts));
+        self.remember(|memory, now| memory.concluded(request, outcome, now));
+    }
+}

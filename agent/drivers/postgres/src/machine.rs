@@ -1,0 +1,127 @@
+//! What `tenure adopt` sets up on the machine of a PostgreSQL server.
+
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use tenure_agent::driver::InspectionFinding;
+use tenure_agent::driver::helper::HelperOperations;
+use tenure_agent::driver::machine::{
+    AdoptedServer, AgentAccount, HelperPart, MachinePart, NewAccount, UnitSetup,
+};
+use tenure_agent::driver::process::pid;
+use tenure_client::store::StoreError;
+
+use crate::facts::Layout;
+use crate::host::PROGRAMS;
+
+pub(crate) const DRIVER: &str = "postgres";
+
+pub(crate) const MACHINE: MachinePart = MachinePart {
+    products: &["PostgreSQL"],
+    programs: PROGRAMS,
+    users: &["postgres"],
+    account: AgentAccount::Created {
+        escape,
+        create: |account| Box::pin(async { create_account(account).await.is_some() }),
+    },
+    without_proxy: None,
+    durable_settings: "`fsync = on` and `synchronous_commit = on`",
+    // A fence is a restart, so a needless one costs more, and a switchover takes longer.
+    policy: &["lease=1500ms", "switchover=10s"],
+    helper: Some(HelperPart {
+        operations: HelperOperations::of::<Layout>(),
+        needs_network: true,
+        login_file: "pgpass",
+        set_up,
+        read_only_file: |_| None,
+        guide: "docs/guides/postgres.md",
+    }),
+};
+
+const CLIENT_WITHIN: Duration = Duration::from_secs(30);
+/// A group without any rights.
+const NOGROUP: u32 = 65_534;
+
+fn escape(password: &str) -> String {
+    password.replace('\\', "\\\\").replace('\'', "''")
+}
+
+/// None if nothing is missing, or if the server's own user cannot log in without a password. On
+/// Debian it can. A standby refuses, and gets the account from its primary.
+async fn create_account(account: NewAccount<'_>) -> Option<()> {
+    let creates = |finding: &&InspectionFinding| {
+        let first = finding.statements.first();
+        first.is_some_and(|statement| statement.starts_with("CREATE ROLE "))
+    };
+    let statements = account
+        .found
+        .lacks
+        .iter()
+        .find(creates)?
+        .statements
+        .join("\n");
+    let statements = statements.replace(InspectionFinding::PASSWORD, &escape(account.password));
+    // The commit must not wait for a standby that is away, and the log must not get the password.
+    let script = format!(
+        "SET synchronous_commit = local; SET log_statement = none; SET log_min_error_statement = panic; \
+         SET log_min_duration_statement = -1;\n{statements}\n\\echo :ERROR\n"
+    );
+    let port = account.address.port();
+    let mut client = tokio::process::Command::new("psql");
+    client
+        .args([
+            "--no-psqlrc",
+            "--no-password",
+            "--quiet",
+            "--host=/var/run/postgresql",
+            "--dbname=postgres",
+        ])
+        .arg(format!("--port={port}"))
+        .uid(pid::sockets_at(port).first()?.user)
+        .gid(NOGROUP)
+        .current_dir("/")
+        .env_clear()
+        .env("PATH", std::env::var_os("PATH")?)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let running = tenure_host::program::run(&mut client, script.as_bytes(), 4_096);
+    let ended = tokio::time::timeout(CLIENT_WITHIN, running)
+        .await
+        .ok()?
+        .ok()?;
+    // The role may exist already, so only the last statement must succeed.
+    (ended.stdout.trim_ascii() == b"false").then_some(())
+}
+
+/// A promotion removes `standby.signal`, and the machine may lose power before the agent has made
+/// it again. The password file exists only once the agent manages the server.
+fn set_up(server: &AdoptedServer<'_>) -> Result<UnitSetup, StoreError> {
+    let layout: Layout =
+        (server.helper.layout.clone().try_into()).map_err(std::io::Error::other)?;
+    // The server has named this path, and it goes into a file that systemd obeys.
+    let is_plain = |path: &Path| {
+        let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-".contains(byte);
+        path.is_absolute() && path.as_os_str().as_encoded_bytes().iter().all(is_allowed)
+    };
+    if !is_plain(&layout.datadir) {
+        return Err(StoreError::Blocked(format!(
+            "the path of the data directory, {:?}, has characters that cannot stand in a unit's file. Move it",
+            layout.datadir
+        )));
+    }
+    let (user, passfile) = (server.helper.user, layout.passfile());
+    let drop_in = format!(
+        "[Service]\nExecStartPre=-+/usr/bin/setpriv --reuid={user} --regid={NOGROUP} --clear-groups /bin/sh -c \
+         '[ ! -e {passfile} ] || [ ! -e {data}/PG_VERSION ] || touch {data}/standby.signal'\n",
+        passfile = passfile.display(),
+        data = layout.datadir.display(),
+    );
+    Ok(UnitSetup {
+        copy_port: None,
+        login: None,
+        drop_in: Some(drop_in),
+        remark: "The helper also stops and starts it for the agent.",
+    })
+}

@@ -1,0 +1,330 @@
+//! Takes the plan's steps, and fences the server.
+
+mod depose;
+mod jobs;
+pub(crate) mod probe;
+mod tail;
+
+use std::time::Duration;
+
+use tenure_agent::driver::former_primary::Deposal;
+use tenure_agent::driver::net::ConnectionError;
+use tenure_client::store::{FenceResult, StoreError, WriteAccess};
+use tenure_core::Endpoint;
+use tenure_core::store::FenceKind;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::connection::{Connection, Connector, Error, Session};
+use crate::facts::names::{StandbyList, slot_of};
+use crate::facts::snapshot::{Setting, Values};
+use crate::facts::wal::Lsn;
+use crate::facts::{Facts, Reading};
+use crate::host::{Answer, Host, Task};
+use crate::memory::{FenceOrder, Stopped};
+use crate::plan::{SlotOrder, Step};
+use crate::sql::{self, Statement};
+use crate::{Postgres, plan};
+
+const LOOK_EVERY: Duration = Duration::from_millis(1);
+/// How long a busy postmaster may take to pass a reload on.
+const RELOADED_WITHIN: Duration = Duration::from_secs(5);
+/// How long one step waits for the end of a promotion, before the plan looks for what holds it up.
+const PROMOTION_WAIT: Duration = Duration::from_millis(50);
+/// How long the senders get to show that they have loaded a higher number, before they are ended.
+const SENDERS_WAIT: Duration = Duration::from_millis(500);
+/// How long the fence of a switchover waits for the statement that precedes it.
+const BEFORE_SHUTDOWN: Duration = Duration::from_millis(100);
+
+/// Sends the statements one after the other, without waiting for each answer.
+pub(crate) async fn send(
+    connection: &Connection,
+    statements: &[Statement],
+    access: &WriteAccess,
+) -> Result<(), Error> {
+    let sent = statements
+        .iter()
+        .map(|statement| connection.change(statement, access));
+    futures::future::join_all(sent).await.into_iter().collect()
+}
+
+/// Changes settings, and waits until this session has them.
+pub(crate) async fn configure(
+    connection: &Connection,
+    values: &Values,
+    access: &WriteAccess,
+) -> Result<(), Error> {
+    let mut statements = Vec::from_iter(
+        values
+            .iter()
+            .map(|(setting, value)| sql::set(*setting, value)),
+    );
+    statements.push(sql::reload());
+    send(connection, &statements, access).await?;
+    let until = Instant::now() + RELOADED_WITHIN;
+    loop {
+        let shown: Values = connection.ask(&sql::settings()).await?;
+        let Some((setting, _)) = values
+            .iter()
+            .find(|(setting, value)| shown.get(setting) != Some(value))
+        else {
+            return Ok(());
+        };
+        if Instant::now() >= until {
+            let message = format!(
+                "{} has not changed. Check that the server's configuration has no error, and that its command line \
+                 does not have this setting",
+                setting.name()
+            );
+            return Err(ConnectionError::Server { code: 0, message }.into());
+        }
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Waits a moment for the senders to load the present list. Returns a place in the WAL that only
+/// such a sender can have reported, because a sender looks for a reload before it reads an answer.
+async fn await_senders(connector: &Connector, access: &WriteAccess) -> Result<Lsn, Error> {
+    // The postmaster starts this session only after it has passed the reload on to all processes.
+    let connection = connector.open(Session::Other).await?;
+    let writing = sql::write_without_waiting();
+    connection.change(&writing, access).await?;
+    let mark = connection.ask(&sql::flushed()).await?;
+    let (behind, until) = (sql::senders_before(mark), Instant::now() + SENDERS_WAIT);
+    while connection.ask::<u64>(&behind).await? > 0 && Instant::now() < until {
+        sleep(LOOK_EVERY).await;
+    }
+    Ok(mark)
+}
+
+/// What a primary needs after its list has changed.
+async fn after_new_list(
+    connector: &Connector,
+    facts: &Facts,
+    values: &Values,
+    access: &WriteAccess,
+) -> Vec<Statement> {
+    let status = &facts.own.status;
+    let Some(list) = values
+        .get(&Setting::SynchronousStandbyNames)
+        .filter(|_| !status.in_recovery)
+    else {
+        return Vec::new();
+    };
+    let before = status.list().count();
+    if before == 0 || StandbyList::new(list).count() <= before {
+        return vec![sql::write_without_waiting()];
+    }
+    // No view shows by which number a sender goes. To end all of them would make the leader take
+    // the higher number back.
+    let mark = await_senders(connector, access).await;
+    vec![sql::end_senders_before(mark.unwrap_or(Lsn(u64::MAX)))]
+}
+
+async fn await_promotion(connection: &Connection) -> Result<(), Error> {
+    let until = Instant::now() + PROMOTION_WAIT;
+    while connection.ask(&sql::is_in_recovery()).await? && Instant::now() < until {
+        sleep(LOOK_EVERY).await;
+    }
+    Ok(())
+}
+
+fn slot_statement(order: &SlotOrder) -> Statement {
+    match order {
+        SlotOrder::Create(name) => sql::create_slot(name),
+        SlotOrder::Advance(name, to) => sql::advance_slot(name, *to),
+        SlotOrder::Drop(name) => sql::drop_slot(name),
+    }
+}
+
+/// The timelines from which a promotion may branch off. Nothing shows whether the standby has
+/// turned to one that it has only heard of.
+fn parents(facts: &Facts) -> Vec<u32> {
+    let wal = &facts.own.wal;
+    let histories = [&wal.history].into_iter().chain(&wal.announced);
+    histories.map(|history| history.timeline()).collect()
+}
+
+impl Postgres {
+    pub(crate) async fn run_step(
+        &mut self,
+        step: &Step,
+        reading: &Reading,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        let facts = reading.facts();
+        self.remember(|memory, now| memory.before_step(step, facts, now));
+        match step {
+            Step::Stop => drop(self.stop(None, access).await?),
+            Step::WritePassfile => {
+                let task = Task::WritePassfile(self.settings.passfile_text());
+                self.host().ask(task, access).await?;
+            }
+            Step::PausePooler(_) => jobs::pause_pooler(&self.settings).await,
+            Step::Depose(former) => self.depose(former, access),
+            Step::ReserveSlot(primary) => self.reserve_slot(primary, access).await?,
+            Step::AskForCopy(_) => {}
+            Step::Start
+            | Step::Checkpoint
+            | Step::ResumePooler(_)
+            | Step::SaveTail(_)
+            | Step::CheckpointPrimary(_)
+            | Step::Rewind(..)
+            | Step::Fetch(..)
+            | Step::Swap(..)
+            | Step::Rearchive(..) => self.begin_job(step, facts, access),
+            Step::Configure(_)
+            | Step::StartFenced
+            | Step::EndReceiver(_)
+            | Step::Promote(_)
+            | Step::AwaitPromotion
+            | Step::EndReaders
+            | Step::EndSenders(_)
+            | Step::Attach(..)
+            | Step::WakeReceiver
+            | Step::Slots(_) => {
+                let sent = self.send_step(step, facts, access).await;
+                sent.map_err(|why| why.about(&self.connector.endpoint, &step.to_string()))?;
+            }
+        }
+        self.remember(|memory, now| memory.after_step(step, facts, now));
+        Ok(())
+    }
+
+    pub(crate) fn host(&self) -> Host {
+        Host::new(&self.settings, self.memory.notes())
+    }
+
+    /// A step goes to the process from which its facts were read, or to none.
+    async fn send_step(
+        &mut self,
+        step: &Step,
+        facts: Option<&Facts>,
+        access: &WriteAccess,
+    ) -> Result<(), Error> {
+        let (own, facts) = self
+            .own
+            .take()
+            .zip(facts)
+            .ok_or(ConnectionError::claim_lost())?;
+        let connection = &own.connection;
+        let statements = match step {
+            Step::Configure(values) => {
+                configure(connection, values, access).await?;
+                after_new_list(&self.connector, facts, values, access).await
+            }
+            Step::Attach(link, _) => {
+                configure(
+                    connection,
+                    &plan::changes_for(facts, &self.settings, link),
+                    access,
+                )
+                .await?;
+                Vec::new()
+            }
+            Step::AwaitPromotion => {
+                await_promotion(connection).await?;
+                Vec::new()
+            }
+            Step::StartFenced => vec![sql::start_fenced()],
+            Step::EndReceiver(pid) => vec![sql::end_receiver(*pid)],
+            Step::Promote(epoch) => vec![sql::promote(*epoch, &parents(facts))],
+            Step::EndReaders => vec![sql::end_readers()],
+            Step::EndSenders(pids) => vec![sql::end_senders(pids)],
+            Step::WakeReceiver => vec![sql::reload()],
+            Step::Slots(orders) => orders.iter().map(slot_statement).collect(),
+            Step::Stop
+            | Step::Start
+            | Step::WritePassfile
+            | Step::Checkpoint
+            | Step::PausePooler(_)
+            | Step::ResumePooler(_)
+            | Step::Depose(_)
+            | Step::ReserveSlot(_)
+            | Step::SaveTail(_)
+            | Step::AskForCopy(_)
+            | Step::CheckpointPrimary(_)
+            | Step::Rewind(..)
+            | Step::Fetch(..)
+            | Step::Swap(..)
+            | Step::Rearchive(..) => Vec::new(),
+        };
+        let sent = send(connection, &statements, access).await;
+        if matches!(sent, Ok(()) | Err(Error::Statement { .. })) {
+            self.own = Some(own);
+        }
+        sent
+    }
+
+    async fn reserve_slot(
+        &mut self,
+        primary: &Endpoint,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        let failed = |why: Error| why.about(primary, "creating a slot");
+        let (to, connection) = self
+            .upstream
+            .take()
+            .ok_or_else(|| failed(ConnectionError::claim_lost().into()))?;
+        let slot = slot_of(&self.settings.instance.endpoint);
+        let statements = [sql::drop_slot(&slot), sql::create_slot(&slot)];
+        send(&connection, &statements, access)
+            .await
+            .map_err(failed)?;
+        self.upstream = Some((to, connection));
+        Ok(())
+    }
+
+    fn depose(&mut self, former: &Endpoint, access: &WriteAccess) {
+        let deposer = &mut self.supervisor.deposer;
+        if deposer.due().as_ref() == Some(former) {
+            return deposer.retry(access);
+        }
+        let deposal = Deposal::new(former.clone(), self.memory.notes().runs.number());
+        let (connector, own) = (self.connector.to(former), self.memory.history().cloned());
+        deposer.begin(
+            deposal,
+            move || depose::Former::new(connector.clone(), own.clone()),
+            access,
+        );
+    }
+
+    /// Ends all processes of the server, and proves that by other means than the task's own.
+    async fn stop(
+        &mut self,
+        orderly: Option<Duration>,
+        access: &WriteAccess,
+    ) -> Result<Stopped, StoreError> {
+        self.own = None;
+        let answer = self.host().ask(Task::Stop(orderly), access).await?;
+        match answer {
+            Answer::Stopped(stopped) if self.exit.is_gone_soon().await => Ok(stopped),
+            Answer::Stopped(_) | Answer::Done | Answer::LeftStopped => Err(StoreError::Stalled {
+                what: "a process of the server still runs, but was not found in its data directory. Check that this \
+                       directory has the user and the group of the server"
+                    .to_owned(),
+            }),
+        }
+    }
+
+    pub(crate) async fn fence_server(
+        &mut self,
+        kind: FenceKind,
+        access: &WriteAccess,
+    ) -> Result<FenceResult, StoreError> {
+        let stalled = self.supervisor.probe().status().stalled;
+        let orderly = match self.remember(|memory, now| memory.before_fence(kind, stalled, now)) {
+            FenceOrder::ReadBack => return Ok(FenceResult::ReadBack),
+            FenceOrder::Stop => None,
+            FenceOrder::ShutDown(within) => Some(within),
+        };
+        if let Some(own) = self.own.take().filter(|_| orderly.is_some()) {
+            let ending = sql::end_logical_senders();
+            let _has_its_own_limit =
+                timeout(BEFORE_SHUTDOWN, own.connection.change(&ending, access)).await;
+        }
+        let stopped = self.stop(orderly, access).await?;
+        Ok(FenceResult::At(
+            self.remember(|memory, now| memory.fenced(stopped, now)),
+        ))
+    }
+}

@@ -1,0 +1,228 @@
+//! What an operator can set for the `postgres` driver.
+
+use std::fmt::Write as _;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use ring::digest::{SHA256, digest};
+use serde::Deserialize;
+use tenure_agent::driver::helper::Helper;
+use tenure_agent::driver::net::host_and_port;
+use tenure_agent::driver::settings::{
+    CommonSettings, StoreDefaults, StoreLogin, program, read_secret, within,
+};
+use tenure_agent::driver::{InstanceAt, SettingsError};
+use tenure_core::{Endpoint, Period};
+
+const DEFAULTS: StoreDefaults = StoreDefaults {
+    answer_within: Period::from_millis(1_000),
+    start_within: Period::from_millis(120_000),
+};
+
+/// The database in which the agent logs in. It creates nothing there.
+pub(crate) const DATABASE: &str = "postgres";
+/// How long both ends of a replication link wait for a sign of life. With PostgreSQL's minute, a
+/// dead link would count as working for that long, and its sender would keep the standby's slot.
+pub(crate) const LINK_TIMEOUT: &str = "10s";
+
+/// The keys that only this driver has, as an operator writes them.
+#[derive(Debug, Deserialize)]
+#[serde(default)]
+struct RawSettings {
+    username: String,
+    password: Option<String>,
+    password_file: Option<PathBuf>,
+    helper: Option<Helper>,
+    unit: Option<String>,
+    slots: Vec<String>,
+    pause: Option<Vec<String>>,
+    resume: Option<Vec<String>>,
+    pause_within: Period,
+    shutdown_within: Period,
+    copy_mib_per_second: u16,
+}
+
+impl Default for RawSettings {
+    fn default() -> Self {
+        Self {
+            username: "tenure".to_owned(),
+            password: None,
+            password_file: None,
+            helper: None,
+            unit: None,
+            slots: Vec::new(),
+            pause: None,
+            resume: None,
+            pause_within: Period::from_millis(2_000),
+            shutdown_within: Period::from_millis(5_000),
+            copy_mib_per_second: 64,
+        }
+    }
+}
+
+/// A user's name and password.
+pub(crate) type Login = StoreLogin<String>;
+
+/// The operator's programs that hold the clients of a pooler back, and let them go on.
+#[derive(Debug)]
+pub(crate) struct Pooler {
+    pub(crate) pause: Vec<String>,
+    pub(crate) resume: Vec<String>,
+    pub(crate) within: Duration,
+}
+
+/// The checked settings.
+#[derive(Debug)]
+pub(crate) struct Settings {
+    pub(crate) instance: InstanceAt,
+    pub(crate) common: CommonSettings,
+    /// How the agent and the standby log in, here and at the other instances.
+    pub(crate) login: Login,
+    /// None if the agent works on the server's files itself.
+    pub(crate) helper: Option<Helper>,
+    /// The systemd unit that starts the server, if `tenure adopt` cannot tell.
+    pub(crate) unit: Option<String>,
+    /// The operator's physical slots that every instance is to have.
+    pub(crate) slots: Vec<String>,
+    pub(crate) pooler: Option<Pooler>,
+    /// How long the fast shutdown of a switchover may take, before it becomes an immediate one.
+    pub(crate) shutdown_within: Duration,
+    /// How fast a copy of all data may be. 0 for no limit.
+    pub(crate) copy_mib_per_second: u16,
+}
+
+impl Settings {
+    /// Reads and checks the table.
+    pub(crate) fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, SettingsError> {
+        let (common, raw) = CommonSettings::parse::<RawSettings>(&instance, table, DEFAULTS)?;
+        let password = read_secret("password", raw.password, raw.password_file.as_ref())?;
+        if common.process.stop.is_some() || common.process.kill_when_stuck {
+            let why = "the fence of PostgreSQL always ends its processes, so stop and kill_when_stuck have no effect. \
+                       Remove them";
+            return Err(SettingsError(why.to_owned()));
+        }
+        let is_slot_name = |name: &&String| {
+            let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_');
+            (1..64).contains(&name.len()) && name.bytes().all(is_allowed)
+        };
+        if let Some(name) = raw.slots.iter().find(|name| !is_slot_name(name)) {
+            return Err(SettingsError(format!(
+                "slots has {name:?}, which is not the name of a slot. Use up to 63 lower-case letters, digits and \
+                 underscores"
+            )));
+        }
+        if raw.copy_mib_per_second > 1_024 {
+            return Err(SettingsError(format!(
+                "copy_mib_per_second = {} is more than pg_basebackup accepts. Use at most 1024, or 0 for no limit",
+                raw.copy_mib_per_second
+            )));
+        }
+        let pooler = match (raw.pause, raw.resume) {
+            (None, None) => None,
+            (Some(pause), Some(resume)) => Some(Pooler {
+                pause: program("pause", pause)?,
+                resume: program("resume", resume)?,
+                within: within("pause_within", raw.pause_within, 10, 60_000)?,
+            }),
+            (Some(_), None) | (None, Some(_)) => {
+                let why = "only one of pause and resume is set. Set both or neither";
+                return Err(SettingsError(why.to_owned()));
+            }
+        };
+        Ok(Self {
+            instance,
+            common,
+            login: Login {
+                username: raw.username,
+                password,
+            },
+            helper: raw.helper,
+            unit: raw.unit,
+            slots: raw.slots,
+            pooler,
+            shutdown_within: within("shutdown_within", raw.shutdown_within, 100, 600_000)?,
+            copy_mib_per_second: raw.copy_mib_per_second,
+        })
+    }
+
+    /// Whether the agent has any way to start the server again after a fence.
+    pub(crate) fn can_start(&self) -> bool {
+        self.helper.is_some() || self.common.process.start.is_some()
+    }
+
+    /// The text of the file from which PostgreSQL's programs take the password.
+    pub(crate) fn passfile_text(&self) -> String {
+        let escape = |text: &str| text.replace('\\', "\\\\").replace(':', "\\:");
+        let password = self.login.secret().unwrap_or_default();
+        format!(
+            "*:*:*:{}:{}\n",
+            escape(&self.login.username),
+            escape(&password)
+        )
+    }
+
+    /// What [`Status::passfile`](crate::facts::snapshot::Status::passfile) should be.
+    pub(crate) fn passfile_digest(&self) -> String {
+        let sum = digest(&SHA256, self.passfile_text().as_bytes());
+        sum.as_ref().iter().fold(String::new(), |mut text, byte| {
+            let _never_fails = write!(text, "{byte:02x}");
+            text
+        })
+    }
+
+    /// How PostgreSQL's programs reach a primary, as a connection string of libpq. `passfile` has
+    /// the password, because the server logs each new `primary_conninfo`.
+    pub(crate) fn conninfo(&self, primary: &Endpoint, passfile: &std::path::Path) -> String {
+        let (host, port) = host_and_port(primary);
+        let tls = self.common.tls.as_ref();
+        let mut pairs = match tls.and_then(|tls| tls.server_name.as_ref()) {
+            // libpq can check another name only beside an IP address.
+            Some(name) if host.parse::<std::net::IpAddr>().is_ok() => {
+                vec![("host", name.to_str().into_owned()), ("hostaddr", host)]
+            }
+            Some(_) | None => vec![("host", host)],
+        };
+        pairs.extend([
+            ("port", port.to_string()),
+            ("user", self.login.username.clone()),
+            ("dbname", DATABASE.to_owned()),
+            ("passfile", passfile.display().to_string()),
+            // A copy would otherwise wait for hours at a machine that has lost power.
+            ("connect_timeout", "10".to_owned()),
+            ("keepalives_idle", "10".to_owned()),
+            ("keepalives_interval", "2".to_owned()),
+        ]);
+        if let Some(tls) = tls {
+            pairs.push(("sslmode", "verify-full".to_owned()));
+            pairs.extend(tls.settings.files().map(|(kind, path)| match kind {
+                "ca" => ("sslrootcert", path),
+                "cert" => ("sslcert", path),
+                _ => ("sslkey", path),
+            }));
+        }
+        let pair = |(key, value): (&str, String)| format!("{key}={}", quoted(&value));
+        Vec::from_iter(pairs.into_iter().map(pair)).join(" ")
+    }
+
+    /// The `primary_conninfo` of a standby with this `application_name`.
+    pub(crate) fn standby_conninfo(
+        &self,
+        primary: &Endpoint,
+        passfile: &std::path::Path,
+        name: &str,
+    ) -> String {
+        format!(
+            "{} options=-cwal_sender_timeout={LINK_TIMEOUT} application_name={name}",
+            self.conninfo(primary, passfile)
+        )
+    }
+}
+
+fn quoted(value: &str) -> String {
+    let is_plain =
+        |character: char| character.is_ascii_alphanumeric() || "/._-:".contains(character);
+    match !value.is_empty() && value.chars().all(is_plain) {
+        true => value.to_owned(),
+        false => format!("'{}'", value.replace('\\', "\\\\").replace('\'', "\\'")),
+    }
+}

@@ -1,0 +1,166 @@
+//! What the commands of an operator do with PostgreSQL while no agent needs to run.
+
+mod inspect;
+mod release;
+
+use std::path::Path;
+
+use tenure_agent::driver::health::ProbeWriter as _;
+use tenure_agent::driver::helper::HelperConfig;
+use tenure_agent::driver::net::{ConnectionError, host_and_port};
+use tenure_agent::driver::process::pid::{self, LocalProcess};
+use tenure_agent::driver::{
+    DriverFuture, Inspection, InstanceAt, OperatorTools, Prepared, Profile, SettingsError,
+};
+use tenure_client::store::{StoreError, WriteAccess};
+use tenure_core::{Endpoint, Epoch};
+
+use crate::connection::Connector;
+use crate::facts::Layout;
+use crate::host::find_postmaster;
+use crate::run::probe::MessageWriter;
+use crate::settings::Settings;
+use inspect::Inspected;
+use release::Release;
+
+struct Tools {
+    settings: Settings,
+    connector: Connector,
+}
+
+pub(crate) fn make(
+    instance: InstanceAt,
+    table: toml::Table,
+) -> Result<Box<dyn OperatorTools>, SettingsError> {
+    let settings = Settings::parse(instance, table)?;
+    let connector = Connector::new(&settings);
+    Ok(Box::new(Tools {
+        settings,
+        connector,
+    }))
+}
+
+impl Tools {
+    async fn read(&self, other: Option<&Endpoint>) -> Result<Inspected, ConnectionError> {
+        let connector = self.connector.to(other.unwrap_or(&self.connector.endpoint));
+        Ok(Inspected::read(&connector).await?)
+    }
+
+    /// None unless the server runs on this machine, and a unit of systemd can start it.
+    fn helper_config(&self, found: &Inspected) -> Option<HelperConfig> {
+        let server = &found.own.server;
+        let postmaster = find_postmaster(server)?;
+        // The process must hold the port. Otherwise the server could name another one as its own.
+        LocalProcess::find(postmaster.pid, host_and_port(&self.connector.endpoint).1)?;
+        let process = procfs::process::Process::new(postmaster.pid).ok()?;
+        let own = pid::unit_of(&process).filter(|unit| unit.contains("postgres"));
+        // Patroni runs the server in its own unit, even where Debian has one for it.
+        let unit = self
+            .settings
+            .unit
+            .clone()
+            .or(own)
+            .or_else(|| debians_unit(&found.details.config_file))?;
+        let layout = Layout {
+            datadir: server.datadir.clone(),
+            bindir: server.bindir.clone(),
+        };
+        Some(HelperConfig {
+            driver: crate::machine::DRIVER.to_owned(),
+            unit: Some(unit).filter(|unit| is_unit_name(unit))?,
+            user: postmaster.user,
+            socket: Default::default(),
+            layout: toml::Table::try_from(layout).ok()?,
+        })
+    }
+}
+
+/// The unit of the cluster whose configuration is `/etc/postgresql/VERSION/NAME/postgresql.conf`.
+fn debians_unit(config_file: &Path) -> Option<String> {
+    let directory = config_file.parent()?.strip_prefix("/etc/postgresql").ok()?;
+    let (version, name) = directory.to_str()?.split_once('/')?;
+    Some(format!("postgresql@{version}-{name}.service"))
+}
+
+fn is_unit_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"@.:_-".contains(&byte);
+    name.ends_with(".service") && name.bytes().all(is_allowed)
+}
+
+impl OperatorTools for Tools {
+    fn inspect<'a>(&'a mut self, other: Option<&'a Endpoint>) -> DriverFuture<'a, Inspection> {
+        Box::pin(async move {
+            let found = match self.read(other).await {
+                Ok(found) => found,
+                Err(why) => return inspect::unread(&self.settings, &why).into(),
+            };
+            let mut inspection = found.inspection();
+            if other.is_none() {
+                inspection.lacks.extend(found.advice(&self.settings));
+                inspection.add_profile(self).await;
+            }
+            inspection
+        })
+    }
+
+    fn profile<'a>(
+        &'a self,
+        other: Option<&'a Endpoint>,
+    ) -> DriverFuture<'a, Result<Profile, ConnectionError>> {
+        Box::pin(async move {
+            let found = self.read(other).await?;
+            let mut profile = found.profile(&self.settings);
+            if other.is_none() {
+                profile.lacks = found.lacks(&self.settings);
+                if let Some(helper) = &self.settings.helper {
+                    profile.lacks.extend(helper.lacks(None).await);
+                }
+            }
+            Ok(profile)
+        })
+    }
+
+    fn test_write<'a>(
+        &'a mut self,
+        at: &'a Endpoint,
+        epoch: Epoch,
+        _acks: u32,
+    ) -> DriverFuture<'a, bool> {
+        Box::pin(MessageWriter(self.connector.to(at)).write_once(epoch))
+    }
+
+    fn prepare<'a>(
+        &'a mut self,
+        _: &'a WriteAccess,
+    ) -> DriverFuture<'a, Result<Prepared, StoreError>> {
+        Box::pin(async {
+            let found = self.read(None).await;
+            let found = found.map_err(|why| {
+                why.about(&self.connector.endpoint, "reading the paths of its files")
+            })?;
+            Ok(Prepared {
+                helper: self.helper_config(&found),
+                ..Prepared::default()
+            })
+        })
+    }
+
+    fn check_release(&mut self) -> DriverFuture<'_, Result<(), StoreError>> {
+        Box::pin(async {
+            Release::open(&self.settings, &self.connector)
+                .await
+                .map(drop)
+        })
+    }
+
+    fn release<'a>(
+        &'a mut self,
+        access: &'a WriteAccess,
+    ) -> DriverFuture<'a, Result<Vec<String>, StoreError>> {
+        Box::pin(async {
+            let release = Release::open(&self.settings, &self.connector).await?;
+            let done = release.run(access).await;
+            done.map_err(|why| why.about(&self.connector.endpoint, "restoring its settings"))
+        })
+    }
+}
