@@ -94,6 +94,7 @@ impl Startup {
             cluster: self.config.cluster.clone(),
             node: self.config.node.as_str().to_owned(),
             anonymous_may_see: self.config.anonymous_may_see.clone(),
+            default_service: self.config.default_for_checks().cloned(),
             proxies,
             joined: OnceLock::new(),
         });

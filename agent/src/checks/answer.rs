@@ -3,31 +3,15 @@
 use std::time::Duration;
 
 use tenure_core::store::{Observation, Observed};
-use tenure_core::{Epoch, Millis, Moment, Presence, ServiceName};
+use tenure_core::{Attributes, Epoch, Millis, Moment, Presence, ServiceName};
 
+use super::question::{Check, Replication};
 use tenure_client::runner::{RunnerState, TimedObservation};
 
-/// The role that a check asks for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Check {
-    Primary,
-    Replica,
-    Peer,
-}
-
-impl Check {
-    /// Reads the role and the service from a path.
-    pub(super) fn of(path: &str) -> Option<(Self, &str)> {
-        let (what, service) = path.strip_prefix('/')?.split_once('/')?;
-        let check = match what {
-            "primary" => Self::Primary,
-            "replica" => Self::Replica,
-            "peer" => Self::Peer,
-            _ => return None,
-        };
-        Some((check, service))
-    }
-}
+/// The attribute in which a replica says by how many bytes it is behind its primary.
+const LAG_BYTES: &str = "lag_bytes";
+/// The attribute in which a replica says whether its primary's commits count on it.
+const SYNCHRONOUS: &str = "synchronous";
 
 /// An answer: the HTTP status, and the line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,13 +55,14 @@ pub(super) fn fresh_for(pace: Millis) -> Duration {
     Duration::from_millis(pace.0.saturating_mul(3).saturating_add(500))
 }
 
-/// Answers a check from what is known now.
+/// Answers a check from what is known now. A replica may be `lag_max` bytes behind.
 pub(super) fn answer(
     inner: &RunnerState,
     now: Moment,
     pace: Millis,
     check: Check,
     service: &str,
+    lag_max: Option<u64>,
 ) -> Answer {
     let name = ServiceName::new(service).ok();
     let Some((name, seen)) = name.and_then(|name| {
@@ -89,43 +74,33 @@ pub(super) fn answer(
     if let Err(why) = usable(seen, now, pace) {
         return Answer::no(format!("{name}: {why}"));
     }
-    // A primary is moved off its node first. Until then it must stay reachable.
-    if let Some(stage) = inner.machine.lifecycle()
-        && stage.is_out_of_service()
-        && check != Check::Primary
-    {
-        return Answer {
+    let (observation, role) = (&seen.observation, seen.observation.role);
+    let held = inner.machine.primary_of(&name, now);
+    let as_primary = match held.filter(|_| role == Observed::Nothing && observation.is_unseen()) {
+        // An earlier process of the agent has seen this process take writes.
+        Some(epoch) => Answer::yes(format!("{name}: primary in epoch {epoch:#}")),
+        None => primary(&name, held, role),
+    };
+    let stage = inner.machine.lifecycle();
+    match (check, stage.filter(|stage| stage.is_out_of_service())) {
+        (Check::Running, _) => Answer::yes(format!("{name}: is running")),
+        // A primary is moved off its node first. Until then it must stay reachable.
+        (Check::Primary, _) => as_primary,
+        (Check::PrimaryOrReplica, _) if as_primary.status == 200 => as_primary,
+        (Check::PrimaryOrReplica | Check::Replica(_) | Check::Peer, Some(stage)) => Answer {
             is_draining: true,
             ..Answer::no(format!(
                 "{name}: this node takes no traffic, because its state is {stage}"
             ))
-        };
-    }
-    let role = seen.observation.role;
-    match check {
-        Check::Primary => {
-            let held = inner.machine.primary_of(&name, now);
-            match held.filter(|_| role == Observed::Nothing && seen.observation.is_unseen()) {
-                // An earlier process of the agent has seen this process take writes.
-                Some(epoch) => Answer::yes(format!("{name}: primary in epoch {epoch:#}")),
-                None => primary(&name, held, role),
-            }
-        }
-        Check::Replica if inner.machine.lags(&name) => Answer::no(format!(
-            "{name}: is further behind the primary than max_lag allows"
-        )),
-        Check::Replica => match role {
-            Observed::Following { linked: true } => {
-                Answer::yes(format!("{name}: replica, connected to the primary"))
-            }
-            Observed::Following { linked: false } => Answer::no(format!(
-                "{name}: the replication link to the primary is down"
-            )),
-            Observed::Nothing | Observed::Writable | Observed::Fenced | Observed::Peer => {
-                Answer::no(format!("{name}: is not a replica"))
-            }
         },
-        Check::Peer => match role {
+        (Check::PrimaryOrReplica | Check::Replica(_), None) if inner.machine.lags(&name) => {
+            Answer::no(format!(
+                "{name}: is further behind the primary than max_lag allows"
+            ))
+        }
+        (Check::PrimaryOrReplica, None) => replica(&name, observation, Replication::Any, lag_max),
+        (Check::Replica(replication), None) => replica(&name, observation, replication, lag_max),
+        (Check::Peer, None) => match role {
             Observed::Peer => Answer::yes(format!("{name}: healthy peer")),
             Observed::Nothing
             | Observed::Writable
@@ -133,6 +108,56 @@ pub(super) fn answer(
             | Observed::Following { .. } => Answer::no(format!("{name}: is not a peer")),
         },
     }
+}
+
+fn replica(
+    name: &ServiceName,
+    observation: &Observation,
+    replication: Replication,
+    lag_max: Option<u64>,
+) -> Answer {
+    let attributes = &observation.attributes;
+    let fits = match observation.role {
+        Observed::Following { linked: true } => {
+            is_within(attributes, lag_max).and(replicates(attributes, replication))
+        }
+        Observed::Following { linked: false } => {
+            Err("the replication link to the primary is down".to_owned())
+        }
+        Observed::Nothing | Observed::Writable | Observed::Fenced | Observed::Peer => {
+            Err("is not a replica".to_owned())
+        }
+    };
+    match fits {
+        Ok(()) => Answer::yes(format!("{name}: replica, connected to the primary")),
+        Err(why) => Answer::no(format!("{name}: {why}")),
+    }
+}
+
+fn is_within(attributes: &Attributes, lag_max: Option<u64>) -> Result<(), String> {
+    let lag = attributes.get(LAG_BYTES).and_then(|lag| lag.parse().ok());
+    match (lag_max, lag) {
+        (Some(_), None::<u64>) => Err("does not report its lag in bytes".to_owned()),
+        (Some(max), Some(lag)) if lag > max => Err(format!(
+            "is {lag} bytes behind the primary, and the check allows {max}"
+        )),
+        (Some(_), Some(_)) | (None, _) => Ok(()),
+    }
+}
+
+fn replicates(attributes: &Attributes, wanted: Replication) -> Result<(), String> {
+    let is_synchronous = attributes.get(SYNCHRONOUS).and_then(|is| is.parse().ok());
+    let why = match (wanted, is_synchronous) {
+        (Replication::Any, _)
+        | (Replication::Synchronous, Some(true))
+        | (Replication::Asynchronous, Some(false)) => return Ok(()),
+        (Replication::Synchronous, Some(false)) => "is an asynchronous replica",
+        (Replication::Asynchronous, Some(true)) => "is a synchronous replica",
+        (Replication::Synchronous | Replication::Asynchronous, None) => {
+            "does not report whether it is synchronous"
+        }
+    };
+    Err(why.to_owned())
 }
 
 fn primary(name: &ServiceName, held: Option<Epoch>, role: Observed) -> Answer {

@@ -2,6 +2,7 @@
 
 mod answer;
 mod metrics;
+mod question;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -21,7 +22,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tenure_client::{SessionStates, member::RegistrationProblem};
-use tenure_core::{Member, Millis};
+use tenure_core::{Member, Millis, ServiceName};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -30,7 +31,8 @@ use tokio::time::timeout;
 
 use crate::config::Page;
 use crate::proxy::ProxyReport;
-use answer::{Answer, Check};
+use answer::Answer;
+use question::Question;
 use status::{Server, Status};
 use tenure_client::clock;
 use tenure_client::runner::SharedState;
@@ -55,6 +57,8 @@ pub(crate) struct CheckContext {
     pub(crate) cluster: String,
     pub(crate) node: String,
     pub(crate) anonymous_may_see: Vec<Page>,
+    /// The service of the paths that name none.
+    pub(crate) default_service: Option<ServiceName>,
     pub(crate) proxies: tokio::sync::watch::Receiver<Vec<ProxyReport>>,
     /// Set when the node has joined.
     pub(crate) joined: OnceLock<Joined>,
@@ -65,8 +69,7 @@ pub(crate) struct Joined {
     pub(crate) member: Member,
     pub(crate) shared: Arc<SharedState>,
     /// The times of the test writes, where a driver makes them.
-    pub(crate) probes:
-        std::collections::BTreeMap<tenure_core::ServiceName, crate::driver::health::ProbeTimes>,
+    pub(crate) probes: std::collections::BTreeMap<ServiceName, crate::driver::health::ProbeTimes>,
     pub(crate) session_states: SessionStates,
     pub(crate) problems: watch::Receiver<Vec<RegistrationProblem>>,
     pub(crate) pace: watch::Receiver<Millis>,
@@ -132,15 +135,16 @@ async fn agent_check(mut stream: TcpStream, context: &CheckContext) {
     if reader.read_line(&mut line).await.is_err() {
         return;
     }
-    let path = format!("/{}", line.trim().replacen(' ', "/", 1));
+    // An empty line must not ask for the default service's primary, as the path `/` does.
+    let (role, service) = line.trim().split_once(' ').unwrap_or((line.trim(), ""));
     // Answer `maint`, not `down`. Otherwise each healthy replica would set off alerts for failed
     // servers.
-    let answer = context.check(&path);
+    let answer = context.check(&format!("/{role}/{service}"), "");
     let answer = match answer.status {
         200 => "ready up\n",
         503 if answer.is_draining => "drain\n",
         503 => "maint\n",
-        _ if path == "/ping" => "pong\n",
+        _ if role == "ping" => "pong\n",
         _ => "maint #send primary, replica or peer, and a service of this node\n",
     };
     let _asks_again = stream.write_all(answer.as_bytes()).await;
@@ -168,7 +172,10 @@ async fn respond<B>(
     caller: IpAddr,
     request: &Request<B>,
 ) -> Response<Full<Bytes>> {
-    let path = request.uri().path();
+    let (path, query) = (
+        request.uri().path(),
+        request.uri().query().unwrap_or_default(),
+    );
     if ![Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method()) {
         return plain(&Answer {
             status: 405,
@@ -193,7 +200,7 @@ async fn respond<B>(
             "/status" => response(200, "application/json", HIDDEN_STATUS.into()),
             _ => plain(&Answer {
                 line: String::new(),
-                ..context.check(path)
+                ..context.check(path, query)
             }),
         };
     }
@@ -203,7 +210,7 @@ async fn respond<B>(
             Err(why) => plain(&Answer::no(why.to_string())),
         };
     }
-    plain(&context.check(path))
+    plain(&context.check(path, query))
 }
 
 fn plain(answer: &Answer) -> Response<Full<Bytes>> {
@@ -227,17 +234,42 @@ impl CheckContext {
         caller.to_canonical().is_loopback() || self.anonymous_may_see.contains(&page)
     }
 
-    fn check(&self, path: &str) -> Answer {
-        let Some((check, service)) = Check::of(path) else {
+    fn check(&self, path: &str, query: &str) -> Answer {
+        if path == "/liveness" {
+            return Answer::yes("the agent is running");
+        }
+        let Some(Question { check, service }) = Question::of(path) else {
             return Answer::unknown(
                 "unknown path; use /primary/SERVICE, /replica/SERVICE, /peer/SERVICE, /metrics or /status",
             );
+        };
+        let Some(service) = service.or(self.default_service.as_ref().map(ServiceName::as_str))
+        else {
+            return Answer::unknown(
+                "this path names no service; use /primary/SERVICE, or set default_for_checks for one in agent.toml",
+            );
+        };
+        let lag_max = match question::lag_limit(query) {
+            Ok(lag_max) => lag_max,
+            Err(why) => {
+                return Answer {
+                    status: 400,
+                    ..Answer::no(why)
+                };
+            }
         };
         let Some(joined) = self.joined.get() else {
             return Answer::no("the node has not joined the cluster yet");
         };
         let pace = *joined.pace.borrow();
-        answer::answer(&joined.shared.lock(), clock::now(), pace, check, service)
+        answer::answer(
+            &joined.shared.lock(),
+            clock::now(),
+            pace,
+            check,
+            service,
+            lag_max,
+        )
     }
 
     fn status(&self) -> Status<'_> {

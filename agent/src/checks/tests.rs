@@ -84,7 +84,7 @@ fn member() -> Member {
 fn context(shared: Option<Arc<SharedState>>) -> Arc<CheckContext> {
     let joined = OnceLock::new();
     if let Some(shared) = shared {
-        let (_, pace) = watch::channel(Millis(50));
+        let (_, pace) = watch::channel(Millis(10_000));
         let known = Joined {
             member: member(),
             shared,
@@ -99,9 +99,27 @@ fn context(shared: Option<Arc<SharedState>>) -> Arc<CheckContext> {
         cluster: "prod-1".to_owned(),
         node: "db-1".to_owned(),
         anonymous_may_see: Vec::new(),
+        default_service: None,
         proxies: tokio::sync::watch::channel(Vec::new()).1,
         joined,
     })
+}
+
+fn with_default(service: &str, shared: Option<Arc<SharedState>>) -> Arc<CheckContext> {
+    Arc::new(CheckContext {
+        default_service: Some(name(service)),
+        ..Arc::into_inner(context(shared)).unwrap()
+    })
+}
+
+fn replica_with(attributes: &[(&str, &str)]) -> Observation {
+    let pairs = attributes
+        .iter()
+        .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+    Observation {
+        attributes: Attributes::new(pairs.collect()).unwrap(),
+        ..follows(true)
+    }
 }
 
 /// The status and the body of an answer.
@@ -157,7 +175,8 @@ async fn a_check_says_yes_or_why_not() {
         ("/peer/f", 503, "f: has not been checked yet"),
         ("/primary/g", 404, "this node has no service \"g\""),
         ("/primary/", 404, "this node has no service \"\""),
-        ("/", 404, "unknown path; use /primary/SERVICE"),
+        ("/", 404, "this path names no service"),
+        ("/master/a", 404, "unknown path; use /primary/SERVICE"),
         ("/secondary/a", 404, "unknown path; use /primary/SERVICE"),
     ];
     for (path, status, line) in table {
@@ -170,6 +189,94 @@ async fn a_check_says_yes_or_why_not() {
     let post = ask(at, "POST /primary/a HTTP/1.0\r\n\r\n").await;
     assert_eq!(post.0, 405);
     serving.abort();
+}
+
+#[tokio::test]
+async fn the_paths_of_patroni_answer_for_the_default_service() {
+    const PATHS: &str = "/ /primary /master /leader /read-write /replica /sync /synchronous /quorum /async \
+        /asynchronous /read-only /readiness /health /liveness";
+    let writable = seen(Observed::Writable, Health::Healthy, "");
+    let table = [
+        (
+            "a",
+            writable.clone(),
+            "/ /primary /master /leader /read-write /read-only /readiness /health /liveness",
+        ),
+        // It has no lease.
+        ("c", writable, "/health /liveness"),
+        (
+            "c",
+            replica_with(&[("synchronous", "true")]),
+            "/replica /sync /synchronous /quorum /read-only /readiness /health /liveness",
+        ),
+        (
+            "c",
+            replica_with(&[("synchronous", "false")]),
+            "/replica /async /asynchronous /read-only /readiness /health /liveness",
+        ),
+        (
+            "c",
+            follows(true),
+            "/replica /read-only /readiness /health /liveness",
+        ),
+        ("c", follows(false), "/health /liveness"),
+        (
+            "a",
+            seen(Observed::Writable, Health::Failing, ""),
+            "/liveness",
+        ),
+    ];
+    for (service, observation, passing) in table {
+        let observed = [(service, observation)];
+        for method in ["GET", "HEAD", "OPTIONS"] {
+            for path in PATHS.split(' ') {
+                let context = with_default(service, Some(shared(&observed, clock::now())));
+                let request = Request::builder()
+                    .method(method)
+                    .uri(path)
+                    .body(())
+                    .unwrap();
+                let answer = respond(&context, "10.0.0.9".parse().unwrap(), &request).await;
+                let passes = passing.split(' ').any(|passing| passing == path);
+                assert_eq!(
+                    answer.status(),
+                    if passes { 200 } else { 503 },
+                    "{method} {path}: {observed:?}"
+                );
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_replica_passes_a_limit_only_with_a_known_lag_within_it() {
+    let observations = [
+        ("a", seen(Observed::Writable, Health::Healthy, "")),
+        (
+            "c",
+            replica_with(&[("lag_bytes", "16777216"), ("synchronous", "false")]),
+        ),
+        ("d", follows(true)),
+    ];
+    for (service, target, status) in [
+        ("c", "/replica?lag=16MB", 200),
+        ("c", "/replica?lag=16384kB", 200),
+        ("c", "/replica?lag=1GB", 200),
+        ("c", "/replica?lag=16383kB", 503),
+        ("c", "/replica?other=1&lag=16777215", 503),
+        ("c", "/async?lag=15MB", 503),
+        ("c", "/read-only?lag=15MB", 503),
+        ("a", "/read-only?lag=15MB", 200),
+        ("a", "/replica/c?lag=15MB", 503),
+        ("d", "/replica?lag=1TB", 503),
+        ("c", "/replica?lag=16mb", 400),
+        ("c", "/replica?lag=", 400),
+    ] {
+        let context = with_default(service, Some(shared(&observations, clock::now())));
+        let request = Request::get(target).body(()).unwrap();
+        let answer = respond(&context, "127.0.0.1".parse().unwrap(), &request).await;
+        assert_eq!(answer.status(), status, "{service} {target}: {answer:?}");
+    }
 }
 
 #[tokio::test]
@@ -198,7 +305,7 @@ async fn a_primary_that_refuses_its_agents_credentials_is_sent_traffic() {
 
 #[tokio::test]
 async fn a_stale_observation_does_not_count() {
-    let long_ago = Moment(clock::now().0 - 651_000);
+    let long_ago = Moment(clock::now().0 - 30_501_000);
     let writable = seen(Observed::Writable, Health::Healthy, "");
     let (at, serving) = serving(context(Some(shared(&[("a", writable)], long_ago)))).await;
     let (status, line) = get(at, "/primary/a").await;
@@ -283,13 +390,14 @@ async fn another_machine_sees_no_details_unless_that_is_set() {
 #[tokio::test]
 async fn the_agent_check_answers_one_line() {
     let writable = seen(Observed::Writable, Health::Healthy, "");
-    let context = context(Some(shared(&[("a", writable)], clock::now())));
+    let context = with_default("a", Some(shared(&[("a", writable)], clock::now())));
     let (listener, at) = listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
     tokio::spawn(serve(listener, Protocol::Line, context));
     for (line, expected) in [
         ("primary a\r\n", "ready up\n"),
         ("replica a\n", "maint\n"),
         ("ping\n", "pong\n"),
+        ("\n", "maint #send"),
         ("primary g\n", "maint #send"),
         ("\0".repeat(256).as_str(), "maint #send"),
     ] {
@@ -338,10 +446,11 @@ async fn a_drain_and_a_maintenance_reach_http_and_haproxy() {
             vec![AgentInput::Granted(grant)],
             &mut Vec::new(),
         );
-        let context = context(Some(shared));
+        let context = with_default("b", Some(shared));
         assert_eq!(
-            ["/replica/b", "/peer/d"].map(|path| context.check(path).status),
-            [status; 2]
+            ["/replica/b", "/peer/d", "/read-only", "/health"]
+                .map(|path| context.check(path, "").status),
+            [status, status, status, 200]
         );
         let (listener, at) = listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let serving = tokio::spawn(serve(listener, Protocol::Line, context));
