@@ -176,17 +176,21 @@ fn with_nothing_installed_a_machine_is_lost_and_ctrl_c_leaves_nothing() {
 }
 
 #[test]
-#[ignore = "needs redis-server, mariadbd, git"]
+#[ignore = "needs redis-server, mariadbd, postgres, git"]
 fn with_real_stores_a_machine_is_lost_and_ctrl_c_leaves_nothing() {
     let mut demo = Demo::start(|command| command);
-    shows_the_loss_of_a_machine(&mut demo, &["web", "job", "redis", "mariadb", "git"]);
+    shows_the_loss_of_a_machine(
+        &mut demo,
+        &["web", "job", "redis", "mariadb", "postgres", "git"],
+    );
     can_be_played_with(&mut demo, "redis");
 }
 
 #[test]
 #[ignore = "starts processes"]
 fn a_killed_demo_leaves_nothing_even_if_a_process_is_frozen() {
-    let mut demo = Demo::start(|command| command.args(["--no-redis", "--no-mariadb"]));
+    let mut demo =
+        Demo::start(|command| command.args(["--no-redis", "--no-mariadb", "--no-postgres"]));
     demo.wait_for(&[READY]);
     // Each machine has a server, an agent, a store with its node, and two `tenure run`.
     assert!(demo.processes().len() >= 30, "{:?}", demo.processes());

@@ -220,7 +220,7 @@ impl Cluster {
 }
 
 #[tokio::test]
-#[ignore = "needs redis-server, mariadbd, git, dig, curl, jq"]
+#[ignore = "needs redis-server, mariadbd, postgres, git, dig, curl, jq"]
 async fn the_pages_show_what_the_commands_print() {
     let network = own_loopback();
     let mut cluster = Cluster {

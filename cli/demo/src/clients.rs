@@ -46,6 +46,10 @@ impl<'a> Load<'a> {
             load.sql("CREATE DATABASE app; CREATE TABLE app.writes (n INT PRIMARY KEY)")
                 .await?;
         }
+        if service == DemoService::Postgres {
+            load.sql("CREATE SCHEMA app; CREATE TABLE app.writes (n INT PRIMARY KEY)")
+                .await?;
+        }
         if service == DemoService::Git {
             let ca = deployment.run(APP, "access ca show").await?;
             let settings = format!(
@@ -64,7 +68,10 @@ impl<'a> Load<'a> {
         // Some clients start a program for each request, which costs more.
         let pause = Duration::from_millis(match self.service {
             DemoService::Web | DemoService::Job | DemoService::Redis | DemoService::StandIn => 25,
-            DemoService::MariaDb | DemoService::Git | DemoService::Files => 100,
+            DemoService::MariaDb
+            | DemoService::Postgres
+            | DemoService::Git
+            | DemoService::Files => 100,
         });
         for number in 1.. {
             let began = Instant::now();
@@ -118,7 +125,7 @@ impl<'a> Load<'a> {
             DemoService::Web => self.get_page().await.map_err(failed),
             DemoService::Job => self.next_tick().await.map_err(failed),
             DemoService::Redis | DemoService::StandIn => self.set_key(number).await.map_err(failed),
-            DemoService::MariaDb => {
+            DemoService::MariaDb | DemoService::Postgres => {
                 let insert = format!("INSERT INTO app.writes VALUES ({number})");
                 self.sql(&insert).await.map(drop)
             }
@@ -160,7 +167,9 @@ impl<'a> Load<'a> {
             DemoService::Redis | DemoService::StandIn => {
                 (self.get_keys(&written).await.map_err(failed)?, "keys")
             }
-            DemoService::MariaDb => (self.sql("SELECT n FROM app.writes").await?, "rows"),
+            DemoService::MariaDb | DemoService::Postgres => {
+                (self.sql("SELECT n FROM app.writes").await?, "rows")
+            }
             DemoService::Git => {
                 output(&mut self.git(&format!("clone -q {} clone", self.repository()))).await?;
                 let log = output(&mut self.git("-C clone log --format=%s")).await?;
@@ -246,15 +255,23 @@ impl<'a> Load<'a> {
     }
 
     async fn sql(&self, statements: &str) -> Result<String, Error> {
-        match &self.deployment.mariadb {
-            Some(mariadb) => {
-                output(&mut mariadb.sql(
-                    &self.deployment.processes,
-                    &self.deployment.ports,
-                    statements,
-                ))
-                .await
-            }
+        let Deployment {
+            mariadb,
+            postgres,
+            processes,
+            ports,
+            ..
+        } = self.deployment;
+        let client = match self.service == DemoService::Postgres {
+            true => postgres
+                .as_ref()
+                .map(|postgres| postgres.sql(processes, ports, statements)),
+            false => mariadb
+                .as_ref()
+                .map(|mariadb| mariadb.sql(processes, ports, statements)),
+        };
+        match client {
+            Some(mut client) => output(&mut client).await,
             None => Ok(String::new()),
         }
     }

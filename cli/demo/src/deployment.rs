@@ -5,7 +5,7 @@
 
 use crate::machines::{APP, FIRST, MACHINES, Port, Ports};
 use crate::processes::{Processes, installed, output};
-use crate::{DemoOptions, Error, mariadb::MariaDb, stand_in, wait::until};
+use crate::{DemoOptions, Error, mariadb::MariaDb, postgres::Postgres, stand_in, wait::until};
 use futures::future::try_join_all;
 use std::{fs, io, path::PathBuf};
 use tokio::process::Command;
@@ -18,6 +18,7 @@ pub enum DemoService {
     Redis,
     StandIn,
     MariaDb,
+    Postgres,
     Git,
     Files,
 }
@@ -30,6 +31,7 @@ impl DemoService {
             Self::Redis => "redis",
             Self::StandIn => stand_in::SERVICE,
             Self::MariaDb => "mariadb",
+            Self::Postgres => "postgres",
             Self::Git => "git",
             Self::Files => "files",
         }
@@ -41,6 +43,8 @@ impl DemoService {
             Self::Job => "kind=primary stateless=true replicas=2",
             // With the usual minute, Tenure would block the failover after a person's first kill.
             Self::Redis | Self::StandIn | Self::MariaDb => "kind=primary replicas=2 anti_flap=0s",
+            // The times are those that `tenure adopt` chooses.
+            Self::Postgres => "kind=primary replicas=2 anti_flap=0s lease=1500ms switchover=10s",
             Self::Git | Self::Files => "kind=copies",
         }
     }
@@ -51,6 +55,7 @@ impl DemoService {
             Self::Job => Port::Job,
             Self::Redis | Self::StandIn => Port::Cache,
             Self::MariaDb => Port::MariaDb,
+            Self::Postgres => Port::Postgres,
             Self::Git | Self::Files => Port::Copies,
         }
     }
@@ -58,14 +63,17 @@ impl DemoService {
     /// The agent's driver. None if the service runs in a node of its own.
     fn driver(self) -> Option<&'static str> {
         match self {
-            Self::Redis | Self::Git | Self::Files => Some(self.name()),
+            Self::Redis | Self::Postgres | Self::Git | Self::Files => Some(self.name()),
             Self::MariaDb => Some("mysql"),
             Self::Web | Self::Job | Self::StandIn => None,
         }
     }
 
     pub fn is_database(self) -> bool {
-        matches!(self, Self::Redis | Self::StandIn | Self::MariaDb)
+        matches!(
+            self,
+            Self::Redis | Self::StandIn | Self::MariaDb | Self::Postgres
+        )
     }
 
     /// The name of its node on a machine.
@@ -83,6 +91,7 @@ pub struct Deployment {
     pub tenure: PathBuf,
     pub services: Vec<DemoService>,
     pub mariadb: Option<MariaDb>,
+    pub postgres: Option<Postgres>,
     /// The password of the databases.
     pub password: String,
     pub ports: Ports,
@@ -99,12 +108,14 @@ impl Deployment {
             password.map_err(Error::system("make a password"))?
         );
         let mariadb = MariaDb::find(&password).filter(|_| !options.no_mariadb);
+        let postgres = Postgres::find(&password).filter(|_| !options.no_postgres);
         let mut services = vec![DemoService::Web, DemoService::Job];
         services.push(match installed("redis-server") {
             Some(_) if !options.no_redis => DemoService::Redis,
             Some(_) | None => DemoService::StandIn,
         });
         services.extend(mariadb.as_ref().map(|_| DemoService::MariaDb));
+        services.extend(postgres.as_ref().map(|_| DemoService::Postgres));
         services.push(if has_git() {
             DemoService::Git
         } else {
@@ -117,6 +128,7 @@ impl Deployment {
             tenure,
             services,
             mariadb,
+            postgres,
         })
     }
 
@@ -150,7 +162,13 @@ impl Deployment {
                 None => Ok(()),
             }
         };
-        tokio::try_join!(self.start_tenure(), of_mariadb)?;
+        let of_postgres = async {
+            match &self.postgres {
+                Some(postgres) => postgres.start(&self.processes, &self.ports).await,
+                None => Ok(()),
+            }
+        };
+        tokio::try_join!(self.start_tenure(), of_mariadb, of_postgres)?;
         let databases = self.services.iter().filter(|service| service.is_database());
         try_join_all(databases.map(|service| {
             let start = format!(
@@ -239,10 +257,14 @@ impl Deployment {
 
     /// The table of `agent.toml` for a machine's instance of a service.
     fn service_table(&self, machine: &str, service: DemoService) -> Option<String> {
-        let setting = match service.is_database() {
+        let mut setting = match service.is_database() {
             true => format!("password_file = {}", self.path(machine, "password")),
             false => format!("directory = {}", self.path(machine, "copies")),
         };
+        if let (DemoService::Postgres, Some(postgres)) = (service, &self.postgres) {
+            let start = toml::Value::from(postgres.start_call(&self.processes, machine));
+            setting = format!("{setting}\nsettings.start = {start}");
+        }
         Some(format!(
             "\n[[services]]\nname = \"{}\"\ndriver = \"{}\"\nendpoint = \"{}\"\nsettings.{setting}\n",
             service.name(),
@@ -261,7 +283,7 @@ impl Deployment {
             DemoService::Redis => {
                 format!("settings.password_file = {}", self.path(APP, "password"))
             }
-            DemoService::StandIn | DemoService::MariaDb => String::new(),
+            DemoService::StandIn | DemoService::MariaDb | DemoService::Postgres => String::new(),
         };
         Some(format!(
             "\n[[proxies]]\nservice = \"{}\"\nlisten = \"{}\"\n{more}\n",

@@ -2,11 +2,12 @@
 //! SIGKILL can do nothing.
 //!
 //! Each process of the deployment is in the janitor's process group, or descends from one that is.
+//! Only PostgreSQL leaves both its group and its parent, and is known by its working directory.
 //! The janitor's stdin is a pipe from the demo, and the system closes that pipe when the demo ends
 //! for any reason.
 
 use crate::{Error, handle, say};
-use procfs::process::{Stat, all_processes};
+use procfs::process::{Process, Stat, all_processes};
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use std::{
     collections::BTreeSet,
@@ -25,6 +26,8 @@ use tokio::{
 
 /// How long killed processes may take to end.
 const ENDED_WITHIN: Duration = Duration::from_secs(10);
+/// How long PostgreSQL may take for an immediate shutdown. A frozen server never ends by itself.
+const QUITS_WITHIN: Duration = Duration::from_secs(2);
 
 /// The demo's handle of its janitor.
 pub struct Janitor {
@@ -90,20 +93,42 @@ pub fn work() -> Result<(), Error> {
     // An error, too, means that the demo is gone.
     let _gone = io::copy(&mut io::stdin().lock(), &mut io::sink());
     // A process that still runs could make new files while the directory is removed.
-    let (own, until) = (getpid().as_raw_pid(), Instant::now() + ENDED_WITHIN);
-    let killed = kill_with_descendants(|process| process.pgrp == own && process.pid != own);
-    while running().any(|process| killed.contains(&process.pid)) && Instant::now() < until {
+    let own = getpid().as_raw_pid();
+    let mut killed = kill_with_descendants(|process| process.pgrp == own && process.pid != own);
+    // After SIGKILL, PostgreSQL would leave a segment of shared memory behind.
+    let is_postgres = |process: &Stat| is_postgres_in(directory.path(), process);
+    running()
+        .filter(is_postgres)
+        .for_each(|process| send(process.pid, Signal::QUIT));
+    wait_for_end(is_postgres, QUITS_WITHIN);
+    killed.extend(kill_with_descendants(is_postgres));
+    wait_for_end(|process| killed.contains(&process.pid), ENDED_WITHIN);
+    directory.close().map_err(Error::system("remove the data"))
+}
+
+fn wait_for_end(is_chosen: impl Fn(&Stat) -> bool, within: Duration) {
+    let until = Instant::now() + within;
+    while running().any(|process| is_chosen(&process)) && Instant::now() < until {
         std::thread::sleep(Duration::from_millis(10));
     }
-    directory.close().map_err(Error::system("remove the data"))
+}
+
+/// Whether this is a process of a PostgreSQL server whose data are below a directory.
+pub fn is_postgres_in(directory: &Path, process: &Stat) -> bool {
+    let works_there = || {
+        let cwd = Process::new(process.pid).ok()?.cwd().ok()?;
+        Some(cwd.starts_with(directory.canonicalize().ok()?))
+    };
+    process.comm == "postgres" && works_there() == Some(true)
+}
+
+fn send(pid: i32, signal: Signal) {
+    let _has_ended = Pid::from_raw(pid).map(|pid| kill_process(pid, signal));
 }
 
 /// Kills the chosen processes and all their descendants, and returns their ids. They are frozen
 /// first, so that none sees another die and reacts, or starts a child that escapes.
 pub fn kill_with_descendants(is_chosen: impl Fn(&Stat) -> bool) -> BTreeSet<i32> {
-    let send = |pid, signal| {
-        let _has_ended = Pid::from_raw(pid).map(|pid| kill_process(pid, signal));
-    };
     let mut frozen = BTreeSet::new();
     loop {
         let before = frozen.len();

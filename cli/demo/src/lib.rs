@@ -12,6 +12,7 @@ mod janitor;
 mod line;
 mod machines;
 mod mariadb;
+mod postgres;
 mod processes;
 mod programs;
 mod show;
@@ -27,12 +28,12 @@ use tokio::signal::unix::{SignalKind, signal};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 This command starts a secure cluster of three small machines on this computer: web servers behind a
-proxy, a job that runs on one machine at a time, Redis, Git with three copies, and MariaDB. Under
-load it kills one machine, brings it back, and shows what each client saw. The cluster then stays
-up for you to experiment with. Ctrl-C stops everything and removes the data.
+proxy, a job that runs on one machine at a time, Redis, Git with three copies, MariaDB and
+PostgreSQL. Under load it kills one machine, brings it back, and shows what each client saw. The
+cluster then stays up for you to experiment with. Ctrl-C stops everything and removes the data.
 
 Nothing needs to be installed. Without redis-server, a small built-in stand-in takes its place.
-Without git, the demo stores files. Without mariadbd, it leaves MariaDB out.
+Without git, the demo stores files. It leaves MariaDB and PostgreSQL out unless they are installed.
 
 Example:
   tenure dev")]
@@ -43,6 +44,9 @@ pub struct DemoOptions {
     /// Leave MariaDB out, even if it is installed
     #[arg(long)]
     no_mariadb: bool,
+    /// Leave PostgreSQL out, even if it is installed
+    #[arg(long)]
+    no_postgres: bool,
 }
 
 /// A process of the demo that `tenure` has no command for. [`run`] starts it as

@@ -22,6 +22,7 @@ pub enum Port {
     Cache,
     MariaDb,
     Copies,
+    Postgres,
 }
 
 /// A block of ports on loopback, ten for each machine.

@@ -1,7 +1,7 @@
 //! Starts the processes of the deployment. It starts each one again after it has ended, as a
 //! service manager would, unless its machine is switched off.
 
-use crate::janitor::{Janitor, kill_with_descendants};
+use crate::janitor::{Janitor, is_postgres_in, kill_with_descendants};
 use crate::{Error, say};
 use std::{
     cell::RefCell,
@@ -112,7 +112,10 @@ impl Processes {
         let (pids, prefix) = (self.pids.borrow().clone(), format!("{machine}/"));
         let own = pids.iter().filter(|(name, _)| name.starts_with(&prefix));
         let own = Vec::from_iter(own.filter_map(|(_, pid)| i32::try_from((*pid)?).ok()));
-        kill_with_descendants(|process| own.contains(&process.pid));
+        let home = self.directory().join(machine);
+        kill_with_descendants(|process| {
+            own.contains(&process.pid) || is_postgres_in(&home, process)
+        });
     }
 
     /// Starts the processes of that machine again.

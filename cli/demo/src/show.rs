@@ -77,6 +77,7 @@ fn introduce(deployment: &Deployment) {
                 "a toy in place of Redis; Tenure keeps one primary with two replicas"
             }
             DemoService::MariaDb => "MariaDB; Tenure keeps one primary with two replicas",
+            DemoService::Postgres => "PostgreSQL; Tenure keeps one primary with two replicas",
             DemoService::Git => "Git repositories; Tenure keeps three copies of each",
             DemoService::Files => "files; Tenure keeps three copies of each",
         };
