@@ -24,11 +24,13 @@ use testkit::failover::network::Host;
 use testkit::failover::relay::{LinkFault, Links};
 use testkit::failover::{follower::Follower, writers::Writers};
 use testkit::mariadb::{dialect::Dialect, server::Mariadb};
+use testkit::postgres::{config::Version, server::Postgres};
 use testkit::redis::Redis;
 use testkit::seeded::Seeded;
 use testkit::shapes;
 use testkit::wait::Wait;
 
+use crate::stores::deployment::Plan;
 use oracle::Oracle;
 use stores::{Relayed, Target};
 
@@ -53,14 +55,14 @@ struct Run<S> {
 }
 
 impl<S: Target> Run<S> {
-    async fn start(dialect: Dialect, seed: u64) -> Self {
+    async fn start(plan: Plan, seed: u64) -> Self {
         let options = Options {
             log: shapes::LOG_FILTER,
             ..Options::servers(1).production_timing()
         };
         let cluster = Cluster::start(options).await.expect("a cluster");
         let links = Links::default();
-        let stores = Relayed::<S>::start_all(dialect, cluster.dir(), &links).await;
+        let stores = Relayed::<S>::start_all(plan, cluster.dir(), &links).await;
         let deployment = Deployment::start(cluster, &[Host::LOOPBACK; NODES], vec![stores], WAIT)
             .await
             .expect("a deployment");
@@ -97,13 +99,13 @@ impl<S: Target> Run<S> {
     }
 }
 
-async fn no_acknowledged_write_is_lost<S: Target>(dialect: Dialect, rounds_by_default: u32) {
+async fn no_acknowledged_write_is_lost<S: Target>(plan: Plan, rounds_by_default: u32) {
     let seeded = Seeded::from_env(
         "TENURE_AIMED",
         rounds_by_default,
         "cargo xtask stress aimed",
     );
-    let mut run = Run::<S>::start(dialect, seeded.seed).await;
+    let mut run = Run::<S>::start(plan, seeded.seed).await;
     let mut primary = run.recover().await;
     let mut aimed = 0;
     // Not every first fault leads to the event that the second one waits for.
@@ -137,23 +139,35 @@ async fn no_acknowledged_write_is_lost<S: Target>(dialect: Dialect, rounds_by_de
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn on_redis() {
-    no_acknowledged_write_is_lost::<Redis>(Dialect::default(), 6).await;
+    no_acknowledged_write_is_lost::<Redis>(Plan::default(), 6).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn on_mariadb() {
-    no_acknowledged_write_is_lost::<Mariadb>(Dialect::MariaDb, 3).await;
+    no_acknowledged_write_is_lost::<Mariadb>(Plan::default(), 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mysqld"]
 async fn on_mysql() {
-    no_acknowledged_write_is_lost::<Mariadb>(Dialect::MySql, 3).await;
+    no_acknowledged_write_is_lost::<Mariadb>(Plan::on(Dialect::MySql), 3).await;
 }
 
-async fn a_dead_link_is_reopened<S: Target>(dialect: Dialect) {
-    let mut run = Run::<S>::start(dialect, 1).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
+async fn on_postgres() {
+    no_acknowledged_write_is_lost::<Postgres>(Plan::default(), 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
+async fn on_postgres_18() {
+    no_acknowledged_write_is_lost::<Postgres>(Plan::on_postgres(Version::V18), 3).await;
+}
+
+async fn a_dead_link_is_reopened<S: Target>(plan: Plan) {
+    let mut run = Run::<S>::start(plan, 1).await;
     let primary = run.recover().await;
     let replica = (primary + 1) % NODES;
     {
@@ -174,11 +188,17 @@ async fn a_dead_link_is_reopened<S: Target>(dialect: Dialect) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_dead_link_of_redis_is_reopened() {
-    a_dead_link_is_reopened::<Redis>(Dialect::default()).await;
+    a_dead_link_is_reopened::<Redis>(Plan::default()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn a_dead_link_of_mariadb_is_reopened() {
-    a_dead_link_is_reopened::<Mariadb>(Dialect::MariaDb).await;
+    a_dead_link_is_reopened::<Mariadb>(Plan::default()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
+async fn a_dead_link_of_postgres_is_reopened() {
+    a_dead_link_is_reopened::<Postgres>(Plan::default()).await;
 }

@@ -22,6 +22,7 @@ mod namespaces;
 mod nodes;
 mod operator;
 mod ports;
+mod postgres;
 mod protos;
 mod redis;
 mod simulated;

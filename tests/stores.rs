@@ -1,7 +1,7 @@
 //! Servers and agents in the test's process, over loopback, with any kind of store.
 //!
 //! A scenario is written once, and the tables below run it on each store. The modules `agents`,
-//! `redis` and `mysql` have the tests that fit only one store.
+//! `redis`, `mysql` and `postgres` have the tests that fit only one store.
 
 pub mod conformance;
 pub mod deployment;
@@ -46,13 +46,20 @@ macro_rules! scenarios {
 
 use deployment::{Deployment, Plan};
 use testkit::mariadb::{dialect::Dialect, server::Mariadb};
+use testkit::postgres::{config::Version, server::Postgres};
 use testkit::redis::Redis;
 
 scenarios!(in_memory, memory::Memory, Plan::default(), #[cfg(test)], #[ignore = "slow"]);
 scenarios!(on_redis, Redis, Plan::default(), #[ignore = "needs redis-server"], #[ignore = "needs redis-server"]);
 scenarios!(on_mariadb, Mariadb, Plan::default(), #[ignore = "needs mariadbd"], #[ignore = "needs mariadbd"]);
 scenarios!(on_mysql, Mariadb, Plan::on(Dialect::MySql), #[ignore = "needs mysqld"], #[ignore = "needs mysqld"]);
+scenarios!(on_postgres, Postgres, Plan::default(), #[ignore = "needs postgres"], #[ignore = "needs postgres"]);
+scenarios!(on_postgres_18, Postgres, Plan::on_postgres(Version::V18), #[ignore = "needs postgres"], #[ignore = "needs postgres"]);
 
+mod released_postgres {
+    use super::*;
+    rows! { #[ignore = "needs postgres"] Deployment::<Postgres>::start().await => scenarios::a_released_service_goes_on_without_tenure, }
+}
 mod released_redis {
     use super::*;
     rows! { #[ignore = "needs redis-server"] Deployment::<Redis>::start().await => scenarios::a_released_service_goes_on_without_tenure, }
@@ -68,34 +75,36 @@ mod released_mysql {
 
 /// Makes a module that runs the conformance suite of drivers.
 macro_rules! conformance {
-    ($module:ident, $store:ty, $dialect:expr, #[$tier:meta]) => {
+    ($module:ident, $store:ty, $plan:expr, #[$tier:meta]) => {
         mod $module {
             use super::{conformance::*, *};
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             #[$tier]
             async fn with_corrupted_requests() {
-                let plan = Plan::on($dialect);
+                let plan = $plan;
                 a_driver_reaches_each_goal_whichever_request_is_corrupted::<$store>(plan).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             #[$tier]
             async fn from_states_made_by_hand() {
-                let plan = Plan::on($dialect);
+                let plan = $plan;
                 a_driver_reaches_each_goal_from_a_state_made_by_hand::<$store>(plan).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             #[$tier]
             async fn with_a_store_that_hangs() {
-                let plan = Plan::on($dialect);
+                let plan = $plan;
                 a_driver_reports_a_stall_whenever_its_store_begins_to_hang::<$store>(plan).await;
             }
         }
     };
 }
 
-conformance!(conformance_on_redis, Redis, Dialect::default(), #[ignore = "needs redis-server"]);
-conformance!(conformance_on_mariadb, Mariadb, Dialect::MariaDb, #[ignore = "needs mariadbd"]);
-conformance!(conformance_on_mysql, Mariadb, Dialect::MySql, #[ignore = "needs mysqld"]);
+conformance!(conformance_on_redis, Redis, Plan::default(), #[ignore = "needs redis-server"]);
+conformance!(conformance_on_mariadb, Mariadb, Plan::default(), #[ignore = "needs mariadbd"]);
+conformance!(conformance_on_mysql, Mariadb, Plan::on(Dialect::MySql), #[ignore = "needs mysqld"]);
+conformance!(conformance_on_postgres, Postgres, Plan::default(), #[ignore = "needs postgres"]);
+conformance!(conformance_on_postgres_18, Postgres, Plan::on_postgres(Version::V18), #[ignore = "needs postgres"]);

@@ -1,4 +1,4 @@
-//! Redis, MariaDB and MySQL behind relays.
+//! Redis, MariaDB, MySQL and PostgreSQL behind relays.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -9,6 +9,7 @@ use testkit::failover::network::Host;
 use testkit::failover::relay::{Link, Links, Relay};
 use testkit::mariadb::config::{AGENT, OPERATOR};
 use testkit::mariadb::{dialect::Dialect, link, server::Mariadb, writer::Insert};
+use testkit::postgres::{self, server::Postgres};
 use testkit::process::ProcessError;
 use testkit::redis::{Redis, writer::Set};
 use testkit::store::Store;
@@ -116,6 +117,27 @@ impl Target for Mariadb {
     }
 }
 
+impl Target for Postgres {
+    const THROUGH_PROXY: Self::Protocol = postgres::writer::Insert;
+    const SETTINGS: &str = "";
+    const PROXY_SETTINGS: &str = "";
+    const HANDSHAKE_BYTES: usize = 1_500;
+
+    fn driver_settings(&self, _: Dialect, _: &[(&Self, SocketAddr)]) -> String {
+        String::new()
+    }
+
+    async fn shut_down(&mut self) {
+        self.terminate();
+        let has_exited = async || self.pid().is_none().then_some(());
+        WAIT.eventually("the server's exit", has_exited).await;
+    }
+
+    fn replace_disk(&self, _: &Path) {
+        self.empty().expect("empty data");
+    }
+}
+
 /// A store that clients and replicas reach through a relay. Only its agent and the oracle connect
 /// directly.
 pub struct Relayed<S> {
@@ -129,10 +151,10 @@ pub struct Relayed<S> {
 
 impl<S: Target> Relayed<S> {
     /// Starts one store for each node, with its files below `root`.
-    pub async fn start_all(dialect: Dialect, root: &Path, links: &Links) -> Vec<Self> {
+    pub async fn start_all(plan: Plan, root: &Path, links: &Links) -> Vec<Self> {
         let plan = Plan {
-            dialect,
-            ..Plan::with(S::SETTINGS)
+            settings: S::SETTINGS,
+            ..plan
         };
         let mut all = Vec::new();
         for node in 1..=NODES as u64 {
@@ -159,7 +181,7 @@ impl<S: Target> Relayed<S> {
                 .iter()
                 .map(|member| (&member.store, member.relay.address))
                 .collect();
-            all[node].driver_settings = all[node].store.driver_settings(dialect, &stores);
+            all[node].driver_settings = all[node].store.driver_settings(plan.dialect, &stores);
             all[node]
                 .store
                 .wait_until_up(WAIT)

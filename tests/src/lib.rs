@@ -10,8 +10,8 @@
 //!
 //! All four take [`cluster::Options`], so they are secure and have relaxed timing unless a test
 //! asks otherwise. [`deployment::example`] fills a deployment with the records of
-//! `docs/examples/topology.toml`. [`redis`] and [`mariadb`] start one store, [`failover::writers`]
-//! write during a failover, and [`tools`] finds outside programs.
+//! `docs/examples/topology.toml`. [`redis`], [`mariadb`] and [`postgres`] start one store,
+//! [`failover::writers`] write during a failover, and [`tools`] finds outside programs.
 
 pub mod chaos;
 pub mod cluster;
@@ -24,6 +24,7 @@ pub mod launcher;
 pub mod linearizability;
 pub mod mariadb;
 pub mod oracle;
+pub mod postgres;
 pub mod power_loss;
 pub mod process;
 pub mod redis;

@@ -6,8 +6,16 @@ use crate::Error;
 /// The `--log` filter with which an agent logs each change of shape.
 pub const LOG_FILTER: &str = "info,tenure_client::runner::instance=debug";
 
-/// The shapes that the simulation must produce, one on each line.
-const SIMULATED: &str = include_str!("../world/shapes.txt");
+/// The shapes that the simulation must produce, one on each line. Only a store whose fence is a
+/// restart gives those in the second file, so only the model of PostgreSQL must produce them.
+const SIMULATED: &str = concat!(
+    include_str!("../world/shapes.txt"),
+    include_str!("../world/shapes-postgres.txt")
+);
+
+/// A new PostgreSQL cluster before it has a role. The model's servers all start as standbys, so
+/// only the tests with real servers cover this shape.
+const UNSIMULATED: &str = "running, healthy, writable, no data";
 
 /// Checks the shapes in an agent's log.
 ///
@@ -17,7 +25,7 @@ pub fn check_log(log: &str) -> Result<(), Error> {
     let shape = |line| str::split_once(line, " shape=")?.1.split_once(" service=");
     let shapes = log.lines().filter_map(shape).map(|(shape, _)| shape);
     let mut unknown: Vec<&str> = shapes
-        .filter(|shape| !SIMULATED.lines().any(|line| line == *shape))
+        .filter(|shape| *shape != UNSIMULATED && !SIMULATED.lines().any(|line| line == *shape))
         .collect();
     unknown.sort_unstable();
     unknown.dedup();

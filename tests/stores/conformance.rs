@@ -21,7 +21,7 @@ use testkit::failover::writer::Protocol;
 use testkit::faulty_proxy::{Fault, FaultyProxy};
 use tokio::time::timeout;
 
-use super::deployment::{Kind, Plan};
+use super::deployment::{Fence, Kind, Plan};
 
 /// The full tier tries every so many k.
 const SAMPLE_EVERY: usize = 9;
@@ -115,6 +115,31 @@ struct Node<S> {
     store: S,
 }
 
+impl<S: Conforms> Node<S> {
+    /// Behind the proxy, a store that is down does not refuse connections, so its driver would not
+    /// start it. This does, at any moment, as a service manager might.
+    async fn observe(&mut self) -> tenure_core::store::Observation {
+        if S::FENCE == Fence::Restart {
+            self.store.start().expect("it starts");
+        }
+        self.driver.observe().await
+    }
+
+    /// Waits until a store that was fenced has a position again.
+    async fn comes_back(&mut self) {
+        let is_back = async || match self.observe().await {
+            seen if seen.presence == tenure_core::Presence::Running
+                && seen.position != Position::Unknown =>
+            {
+                Ok(())
+            }
+            seen => Err(format!("{seen:?}")),
+        };
+        let back = S::WAIT.until("the start after a fence", is_back).await;
+        back.unwrap_or_else(|error| panic!("{error}"));
+    }
+}
+
 struct Trio<S> {
     nodes: Vec<Node<S>>,
     primary: usize,
@@ -133,7 +158,7 @@ fn endpoint(address: SocketAddr) -> Endpoint {
     Endpoint::new(&address.to_string()).expect("an endpoint")
 }
 
-fn driver_of<S: Kind>(
+fn driver_of<S: Conforms>(
     store: &S,
     proxy: &FaultyProxy,
     settings: &str,
@@ -153,7 +178,9 @@ fn driver_of<S: Kind>(
     );
     // No change of goal here needs a copy of MariaDB. Without this setting, the driver cannot hide
     // one.
-    settings.remove("start");
+    if S::FENCE == Fence::Setting {
+        settings.remove("start");
+    }
     let instance = InstanceAt {
         service: ServiceName::new(S::SERVICE).expect("a name"),
         endpoint: endpoint(store.address()),
@@ -311,7 +338,7 @@ impl<S: Conforms> Trio<S> {
         let result = self.attempt(at, &request).await;
         let (node, disruption) = (&mut self.nodes[at], self.disruption);
         let retry = async || {
-            node.driver.observe().await;
+            node.observe().await;
             node.driver
                 .carry_out(request.clone(), None)
                 .await
@@ -326,12 +353,16 @@ impl<S: Conforms> Trio<S> {
                 .unwrap_or_else(|error| panic!("{error}")),
         };
         node.proxy.release().await;
+        let is_restart = S::FENCE == Fence::Restart && matches!(request, StoreRequest::Fence(_));
+        if is_restart {
+            node.comes_back().await;
+        }
         let truth = node.store.truth().await;
         assert!(
             truth.fulfils(&request),
             "{request:?} after {disruption:?}: {truth:?}"
         );
-        if has_position(&request) {
+        if has_position(&request) && !(is_restart && result.position == Position::Unknown) {
             let position = result.position;
             // A position that is too low is the dangerous one: a failover passes over the instance
             // that has the writes.
@@ -347,7 +378,7 @@ impl<S: Conforms> Trio<S> {
                 "{request:?} after {disruption:?}: {position:?}, but {truth:?}, and offset {before} before"
             );
         }
-        if request == self.pausing(Some(PAUSE_FOR)) {
+        if request == self.pausing(Some(PAUSE_FOR)) && S::FENCE == Fence::Setting {
             assert!(
                 !self.writes_within(Duration::from_millis(30)).await,
                 "a write during a pause, after {disruption:?}"
@@ -384,7 +415,7 @@ impl<S: Conforms> Trio<S> {
             }
         }
         for at in self.others() {
-            let seen = self.nodes[at].driver.observe().await;
+            let seen = self.nodes[at].observe().await;
             let following = self.following(Aspect::Role);
             if seen.role != (Observed::Following { linked: true }) {
                 return Err(format!(
@@ -548,7 +579,9 @@ pub async fn a_driver_reports_a_stall_whenever_its_store_begins_to_hang<S: Confo
     trio.reach(primary, trio.pausing(Some(PAUSE_FOR))).await;
     stalls.push(trio.hang(HangAt::After(trio.pausing(None))).await);
     // The primary loses its lease, and gets it back.
-    stalls.push(trio.hang(HangAt::During(FENCE)).await);
+    if S::FENCE == Fence::Setting {
+        stalls.push(trio.hang(HangAt::During(FENCE)).await);
+    }
     trio.reach(primary, FENCE).await;
     stalls.push(trio.hang(HangAt::After(trio.promotion(primary))).await);
     stalls.push(trio.hang(HangAt::AgentRestart).await);

@@ -25,6 +25,7 @@ use testkit::deployment::config::{AgentFile, node_name};
 use testkit::deployment::operator;
 use testkit::failover::writer::Protocol;
 use testkit::mariadb::{dialect::Dialect, server::Mariadb};
+use testkit::postgres::{config::Version, server::Postgres};
 use testkit::redis::Redis;
 use testkit::store::Store;
 use testkit::wait::Wait;
@@ -104,6 +105,8 @@ pub struct Plan {
     pub more_servers: usize,
     /// MariaDB or MySQL. Other stores ignore this.
     pub dialect: Dialect,
+    /// The version of PostgreSQL. Other stores ignore this.
+    pub postgres: Version,
     /// The leases and timeouts.
     pub timing: Timing,
     /// Whether callers need an identity.
@@ -125,6 +128,13 @@ impl Plan {
         }
     }
 
+    pub fn on_postgres(postgres: Version) -> Self {
+        Self {
+            postgres,
+            ..Self::default()
+        }
+    }
+
     /// Chooses [`Timing::Production`].
     pub fn production_timing(self) -> Self {
         Self {
@@ -132,6 +142,16 @@ impl Plan {
             ..self
         }
     }
+}
+
+/// How a store is kept from taking writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fence {
+    /// It is told to refuse them. It can also hold them back for a while.
+    Setting,
+    /// Its processes are ended, and the driver starts it again without a role. That also works if
+    /// it hangs, but need not show its position. A pause holds no writes back.
+    Restart,
 }
 
 /// What a deployment and its scenarios must know of a kind of store.
@@ -151,6 +171,7 @@ pub trait Kind: Store + Sized {
     /// Whether a switchover closes the connections of paused writers. Other stores refuse their
     /// writes.
     const CLOSES_AT_SWITCHOVER: bool = false;
+    const FENCE: Fence = Fence::Setting;
 
     /// Prepares a node's store with its files in `data`. `logs` is on another disk, because a test
     /// may fill the first.
@@ -768,7 +789,7 @@ impl<S: Kind> Deployment<S> {
         }
         let log = String::from_utf8_lossy(&SHAPES.lock().expect("no writer panics")).into_owned();
         let of_real_stores = |line: &&str| {
-            [Redis::SERVICE, Mariadb::SERVICE]
+            [Redis::SERVICE, Mariadb::SERVICE, Postgres::SERVICE]
                 .iter()
                 .any(|service| line.ends_with(service))
         };

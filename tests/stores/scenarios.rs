@@ -98,6 +98,12 @@ pub async fn an_agent_that_is_back_within_its_grace_moves_nothing<S: Kind>(
         deployment.stop_agent(primary).await;
         deployment.start_agent(primary).await;
         deployment.outlast_leases(&load, 2).await;
+        assert_eq!(deployment.primary().await, (primary, epoch));
+        // An agent that finds its lease expired fences at once, and a restart is a failover. The
+        // page of limits says so.
+        if S::FENCE == super::deployment::Fence::Restart {
+            continue;
+        }
         // The agent stays away for over a lease. But the replicas' agents see that the primary
         // answers.
         deployment.drop_agent(primary);

@@ -16,11 +16,12 @@ const VALKEY: Package = Package::Conda("valkey-server=9.1.0");
 enum Name {
     /// All that the performance page shows. It rewrites that page and its charts, and needs root.
     All,
-    /// Failover of Redis beside Sentinel and Valkey, or of MariaDB or MySQL.
+    /// Failover of Redis beside Sentinel and Valkey, of PostgreSQL beside Patroni, or of MariaDB
+    /// or MySQL.
     Failover,
     /// The servers beside etcd.
     Etcd,
-    /// The local proxy beside a direct connection and HAProxy.
+    /// The local proxy beside a direct connection and HAProxy, or with pgbench.
     Proxy,
     /// `tenure run` beside `etcdctl lock`. It needs root.
     Singleton,
@@ -86,11 +87,12 @@ impl Bench {
             return &[];
         }
         match self.name {
-            Name::All => &[Need::Bench, Need::Etcd, Need::Mysql],
+            Name::All => &[Need::Bench, Need::Etcd, Need::Mysql, Need::Patroni],
             Name::Etcd if self.has("--etcd") => &[],
             Name::Etcd | Name::Singleton => &[Need::Etcd],
             Name::Failover if self.has("--clients") => &[Need::Tests],
             Name::Failover if self.is_of("mysql") => &[Need::Bench, Need::Mysql],
+            Name::Failover if self.is_of("postgres") => &[Need::Patroni],
             Name::Failover | Name::Proxy => &[Need::Bench],
             Name::Copies => &[Need::Copies],
             Name::Size => &[],
@@ -114,6 +116,7 @@ impl Bench {
                 .any(|option| self.has(option))
             && !self.is_of("mariadb")
             && !self.is_of("mysql")
+            && !self.is_of("postgres")
             && !self.arguments.iter().any(is_settled)
     }
 

@@ -86,7 +86,7 @@ impl Ci {
     fn check_machine(&self, tests: &Tests) -> Result<Vec<Lack>, Failure> {
         let is_needed = |word: &str| tests.values().any(|reason| reason.contains(word));
         let mut lacks = tools::missing_rights();
-        for need in [Need::Tests, Need::Mysql] {
+        for need in [Need::Tests, Need::Mysql, Need::Postgres] {
             if self.install {
                 tools::install_some(need, is_needed)?;
             }

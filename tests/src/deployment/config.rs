@@ -7,7 +7,11 @@ use std::path::{Path, PathBuf};
 use tenure_core::NodeName;
 
 /// The stores that the agents of tests can manage.
-pub const STORES: [tenure_agent::driver::DriverKind; 2] = [tenure_mysql::KIND, tenure_redis::KIND];
+pub const STORES: [tenure_agent::driver::DriverKind; 3] = [
+    tenure_mysql::KIND,
+    tenure_postgres::KIND,
+    tenure_redis::KIND,
+];
 
 /// The name of the cluster.
 pub const CLUSTER: &str = "test";

@@ -68,19 +68,22 @@ impl Links {
             .collect();
         pid_files
             .iter()
-            .position(|file| has_socket_at(file, port) == Some(true))
+            .position(|file| processes_of(file).any(|pid| has_socket_at(pid, port) == Some(true)))
     }
+}
+
+/// A store's process and its children, one of which replicates in PostgreSQL.
+fn processes_of(pid_file: &Path) -> impl Iterator<Item = i32> {
+    let first = std::fs::read_to_string(pid_file).unwrap_or_default();
+    let children = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", first.trim()));
+    let all = format!("{first} {}", children.unwrap_or_default());
+    Vec::from_iter(all.split_whitespace().filter_map(|pid| pid.parse().ok())).into_iter()
 }
 
 /// Whether a process has a socket with this local port. None if it does not run.
 ///
 /// `/proc/net/tcp` would tell as well, but it takes the kernel 20 ms to list.
-fn has_socket_at(pid_file: &Path, port: u16) -> Option<bool> {
-    let pid = std::fs::read_to_string(pid_file)
-        .ok()?
-        .trim()
-        .parse()
-        .ok()?;
+fn has_socket_at(pid: i32, port: u16) -> Option<bool> {
     let process = pidfd_open(Pid::from_raw(pid)?, PidfdFlags::empty()).ok()?;
     let local_port = |entry: std::fs::DirEntry| {
         let number = entry.file_name().to_str()?.parse().ok()?;

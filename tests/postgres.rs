@@ -1,0 +1,13 @@
+//! Real PostgreSQL servers under this build's agents and servers. Each test injects a fault, checks
+//! the decision, and checks that no commit is lost.
+
+mod archive;
+mod clients;
+mod deployment;
+mod members;
+mod modes;
+mod patroni;
+mod reports;
+mod returns;
+mod sessions;
+mod slots;
