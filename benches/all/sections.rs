@@ -97,6 +97,41 @@ const REDIS: Section = Section {
     )
 };
 
+const POSTGRES: Section = Section {
+    rows: &[
+        line("kill: Served", "The primary is killed"),
+        line("stop: Served", "Its machine freezes"),
+        line("switchover: Pause", "A switchover"),
+    ],
+    ..failover(
+        "postgres",
+        &[
+            TENURE,
+            column(Side::Peer, "patroni", "Patroni"),
+            column(Side::Baseline, "by-hand", "The steps by hand"),
+        ],
+        "--store postgres --rounds 2 --only switchover,kill,switchover,kill,stop --tls --skip tenure",
+    )
+};
+
+const POSTGRES_PROXY: Section = Section {
+    name: "postgres-proxy",
+    bench: "proxy",
+    arguments: "--store postgres --turns 3 --turn-ms 2000",
+    columns: &[
+        column(Side::Tenure, "durable", "Durable proxy"),
+        column(Side::Tenure, "plain", "Plain proxy"),
+        column(Side::Baseline, "direct", "No proxy"),
+    ],
+    rows: &[
+        line("tpcb-like, 16 client(s)", "TPC-B, 16 clients"),
+        line("tpcb-like, 1 client(s)", "TPC-B, 1 client"),
+        line("select-only, 16 client(s)", "Only reads, 16 clients"),
+    ],
+    details: &[],
+    chart: None,
+};
+
 const PROXY: Section = Section {
     name: "proxy",
     bench: "proxy",
@@ -206,7 +241,7 @@ const SIZE: Section = Section {
     chart: None,
 };
 
-pub const SECTIONS: [Section; 10] = [
+pub const SECTIONS: [Section; 12] = [
     REDIS,
     failover(
         "mariadb",
@@ -218,6 +253,7 @@ pub const SECTIONS: [Section; 10] = [
         &[TENURE],
         "--store mysql --rounds 3 --tls --skip tenure",
     ),
+    POSTGRES,
     failover(
         "redis-zones",
         &[TENURE, SHORT_LEASE, SENTINEL],
@@ -230,6 +266,7 @@ pub const SECTIONS: [Section; 10] = [
         "--round-trip-ms 2 --store mariadb --rounds 3 --tls --skip tenure",
     ),
     PROXY,
+    POSTGRES_PROXY,
     ETCD,
     WATCHERS,
     RUN,

@@ -3,7 +3,7 @@
 use tenure_benches::summary::{median, quantile, readable};
 
 use crate::metric::Metric;
-use crate::options::Fault;
+use crate::options::{Fault, Setup};
 
 /// A limit for the samples of one metric. Times are in milliseconds.
 #[derive(Clone, Copy, Debug)]
@@ -11,6 +11,8 @@ enum Limit {
     MedianAndMaxBelow(f64, f64),
     MedianBelow(f64),
     AtMost(f64),
+    /// A tenth of Patroni's median, or 1.5 times that of the steps by hand if that is longer.
+    BesidePatroni,
     Zero,
 }
 
@@ -62,6 +64,28 @@ pub const MARIADB: &[Aim] = &[
     Aim(&Fault::ALL, Metric::Unfinished, Limit::Zero),
 ];
 
+pub const POSTGRES: &[Aim] = &[
+    Aim(&[Fault::Kill], Metric::Served, Limit::BesidePatroni),
+    Aim(&[Fault::Switchover], Metric::Pause, Limit::BesidePatroni),
+    Aim(&[Fault::Stop], Metric::Served, Limit::BesidePatroni),
+    Aim(&Fault::ALL, Metric::Stale, Limit::Zero),
+    Aim(&Fault::ALL, Metric::Lost, Limit::Zero),
+    Aim(&Fault::ALL, Metric::Unfinished, Limit::Zero),
+];
+
+/// The medians of Patroni and of the steps by hand in the same run.
+#[derive(Clone, Copy)]
+struct Peers {
+    patroni: f64,
+    by_hand: f64,
+}
+
+impl Peers {
+    fn limit(self) -> f64 {
+        (self.patroni / 10.0).max(self.by_hand * 1.5)
+    }
+}
+
 /// The results of one aim.
 #[derive(Debug)]
 pub struct Outcome {
@@ -87,35 +111,45 @@ impl Aim {
         samples: impl Fn(&str, Fault, Metric) -> &'a [f64],
     ) -> Outcome {
         let Self(faults, metric, limit) = *self;
-        let seen = systems.iter().map(|system| {
+        let of = |system: &str| {
             let all = faults
                 .iter()
                 .flat_map(|fault| samples(system, *fault, metric));
-            limit.judge(&all.copied().collect::<Vec<_>>())
-        });
+            all.copied().collect::<Vec<_>>()
+        };
+        let [patroni, by_hand] =
+            [Setup::Patroni, Setup::ByHand].map(|peer| median(&of(&peer.name())));
+        let peers = patroni
+            .zip(by_hand)
+            .map(|(patroni, by_hand)| Peers { patroni, by_hand });
+        let seen = systems.iter().map(|system| limit.judge(&of(system), peers));
         let which = match faults {
             [one] => one.name(),
             _ => "all faults",
         };
         Outcome {
             aim: format!("{which}: {}", metric.name()),
-            wanted: limit.text(),
+            wanted: limit.text(peers),
             seen: seen.collect(),
         }
     }
 }
 
 impl Limit {
-    fn text(self) -> String {
+    fn text(self, peers: Option<Peers>) -> String {
         match self {
             Self::MedianAndMaxBelow(median, max) => format!("median < {median} ms, max < {max} ms"),
             Self::MedianBelow(median) => format!("median < {median} ms"),
             Self::AtMost(max) => format!("at most {max} ms"),
+            Self::BesidePatroni => format!(
+                "median at most {} ms: 0.1 of Patroni, or 1.5 of by hand",
+                peers.map_or("?".to_owned(), |peers| readable(peers.limit()))
+            ),
             Self::Zero => "0".to_owned(),
         }
     }
 
-    fn judge(self, samples: &[f64]) -> Seen {
+    fn judge(self, samples: &[f64], peers: Option<Peers>) -> Seen {
         let (Some(middle), Some(greatest)) = (median(samples), quantile(samples, 1.0)) else {
             return Seen::default();
         };
@@ -126,6 +160,14 @@ impl Limit {
             ),
             Self::MedianBelow(median) => (readable(middle), middle < median),
             Self::AtMost(max) => (readable(greatest), greatest <= max),
+            Self::BesidePatroni => {
+                let Some(peers) = peers else {
+                    return Seen::default();
+                };
+                let (of_patroni, of_hand) = (middle / peers.patroni, middle / peers.by_hand);
+                let figure = format!("{} ({of_patroni:.3}, {of_hand:.2})", readable(middle));
+                (figure, middle <= peers.limit())
+            }
             Self::Zero => {
                 let (total, faults) = (samples.iter().sum::<f64>(), samples.len());
                 (format!("{total:.0} in {faults} faults"), total <= 0.0)

@@ -46,7 +46,7 @@ pub async fn run(context: &Context<'_>) -> Result<String, Error> {
                 sentinel::describe(options, down_after),
                 options.sentinel_deployments.min(options.rounds),
             ),
-            Setup::Valkey { .. } => continue,
+            Setup::Valkey { .. } | Setup::Patroni | Setup::ByHand => continue,
             Setup::Tenure | Setup::Secure { .. } | Setup::Lease { .. } => {
                 (tenure::describe(options)?, 1)
             }
@@ -145,7 +145,9 @@ async fn deployment(
             )
             .await
         }
-        Setup::Valkey { .. } => Err(Error::Refused("a cluster has no Sentinel".to_owned())),
+        Setup::Valkey { .. } | Setup::Patroni | Setup::ByHand => {
+            Err(Error::Refused("this system has no Sentinel".to_owned()))
+        }
         Setup::Tenure | Setup::Secure { .. } | Setup::Lease { .. } => {
             rounds(
                 Tenure::<Redis>::start(context, &launcher, Access::Open).await?,

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures::TryFutureExt as _;
 use tenure_benches::summary::median;
 use tenure_core::{Phase, Receipt};
 use testkit::Error;
@@ -161,6 +162,7 @@ async fn inflict(
         }
         Fault::Kill => {
             stack.store(old).kill()?;
+            stack.react(old).await?;
             let moved = moved.await?;
             stack.readmit(old, moved.first.by)?;
             (moved, signal)
@@ -169,6 +171,7 @@ async fn inflict(
             let agent = stack.agent(old).filter(|_| fault == Fault::Stop);
             agent.map_or(Ok(()), Process::freeze)?;
             stack.store(old).freeze()?;
+            stack.react(old).await?;
             let moved = moved.await?;
             sleep(frozen).await;
             drop(leader);
@@ -181,7 +184,7 @@ async fn inflict(
         }
         Fault::Cut => {
             network.cut(old).map_err(Error::failed("the cut"))?;
-            let moved = moved.await;
+            let moved = stack.react(old).and_then(|()| moved).await;
             sleep(frozen).await;
             // Later rounds use the same network, so heal it even after a timeout.
             network

@@ -1,15 +1,17 @@
 //! Measures failover under Tenure: the primary is killed, stopped with or without its agent, cut
 //! off or switched over, or a server is lost. For Redis, the same run measures Redis Sentinel and a
-//! Valkey cluster.
+//! Valkey cluster. For PostgreSQL, it measures Patroni and the steps by hand.
 //!
 //! The bench always stops its processes and removes its data, even when it is killed.
 
 mod aims;
+mod by_hand;
 mod clients;
 mod context;
 mod faults;
 mod metric;
 mod options;
+mod patroni;
 mod report;
 mod sentinel;
 mod sentinel_follow;
@@ -33,6 +35,7 @@ use testkit::Error;
 use testkit::deployment::{NODES, SERVERS};
 use testkit::failover::network::{self, Network};
 use testkit::mariadb::server::Mariadb;
+use testkit::postgres::server::Postgres;
 use testkit::redis::Redis;
 
 use crate::context::Context;
@@ -89,6 +92,10 @@ async fn bench(options: &Options, no_cut: Option<String>) -> Result<(), Error> {
         (StoreKind::Mariadb | StoreKind::Mysql, Some(minutes)) => {
             return soak::run::<Mariadb>(&context, minutes).await;
         }
+        (StoreKind::Postgres, Some(minutes)) => {
+            return soak::run::<Postgres>(&context, minutes).await;
+        }
+        (StoreKind::Postgres, None) => suite::run::<Postgres>(&context).await?,
         (StoreKind::Redis, None) => suite::run::<Redis>(&context).await?,
         (StoreKind::Mariadb | StoreKind::Mysql, None) => suite::run::<Mariadb>(&context).await?,
     };

@@ -34,10 +34,12 @@ pub struct Options {
     /// Keep all data in a temporary directory below this one.
     #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
     pub dir: PathBuf,
-    /// Inflict each fault this many times; 20 by default for MariaDB and MySQL.
-    #[arg(long, default_value_t = 30, default_value_ifs([("store", "mariadb", "20"), ("store", "mysql", "20")]))]
+    /// Inflict each fault this many times; 20 by default for MariaDB and MySQL, and 5 for
+    /// PostgreSQL.
+    #[arg(long, default_value_t = 30, default_value_ifs([("store", "mariadb", "20"), ("store", "mysql", "20"), ("store", "postgres", "5")]))]
     pub rounds: u32,
-    /// Inflict only these faults. The default is all; for MariaDB and MySQL, all but server-loss.
+    /// Inflict only these faults. The default is all; for MariaDB and MySQL, all but server-loss;
+    /// for PostgreSQL, switchover, kill and stop.
     #[arg(long, value_delimiter = ',', value_name = "FAULT")]
     pub only: Vec<Fault>,
     /// Systems to leave out.
@@ -60,6 +62,12 @@ pub struct Options {
     /// Inflict no fault: keep all cores busy for this long, and count Tenure's false failovers.
     #[arg(long, value_name = "MINUTES")]
     pub soak_minutes: Option<u32>,
+    /// With --soak-minutes: run this many busy loops. The default is one for each core.
+    #[arg(long, value_name = "N", requires = "soak_minutes")]
+    pub busy_cores: Option<usize>,
+    /// With --soak-minutes and PostgreSQL: limit pgbench to this many transactions a second.
+    #[arg(long, value_name = "N", requires = "soak_minutes")]
+    pub pgbench_rate: Option<u32>,
     /// Sentinel's down-after-milliseconds; each value gets its own column.
     #[arg(long, value_delimiter = ',', value_name = "MS", default_values_t = [500, 1_000])]
     pub sentinel_down_after: Vec<u64>,
@@ -115,6 +123,7 @@ pub enum StoreKind {
     Redis,
     Mariadb,
     Mysql,
+    Postgres,
 }
 
 /// A system with its settings: one column of the report.
@@ -124,6 +133,8 @@ pub enum Setup {
     Lease { lease_ms: u64 },
     Sentinel { down_after: u64 },
     Valkey { node_timeout: u64 },
+    Patroni,
+    ByHand,
     Tenure,
 }
 
@@ -134,6 +145,8 @@ impl Setup {
             Self::Sentinel { down_after } => format!("sentinel-{down_after}"),
             Self::Valkey { node_timeout } => format!("valkey-{node_timeout}"),
             Self::Lease { lease_ms } => format!("tenure-{lease_ms}"),
+            Self::Patroni => "patroni".to_owned(),
+            Self::ByHand => "by-hand".to_owned(),
             Self::Tenure => "tenure".to_owned(),
             Self::Secure {
                 anonymous_clients: 0,
@@ -195,6 +208,8 @@ impl std::fmt::Display for Fault {
 pub enum System {
     Sentinel,
     Valkey,
+    Patroni,
+    ByHand,
     Tenure,
 }
 
@@ -225,6 +240,9 @@ impl Options {
         if !self.only.is_empty() {
             return self.only.clone();
         }
+        if self.store == StoreKind::Postgres {
+            return vec![Fault::Switchover, Fault::Kill, Fault::Stop];
+        }
         if self.clients {
             return vec![Fault::Kill, Fault::Stop, Fault::Switchover];
         }
@@ -243,6 +261,14 @@ impl Options {
             let values = self.valkey_node_timeout.iter();
             setups.extend(values.map(|&node_timeout| Setup::Valkey { node_timeout }));
         }
+        for (system, setup) in [
+            (System::Patroni, Setup::Patroni),
+            (System::ByHand, Setup::ByHand),
+        ] {
+            if self.store == StoreKind::Postgres && !self.skip.contains(&system) {
+                setups.push(setup);
+            }
+        }
         if !self.skip.contains(&System::Tenure) {
             setups.push(Setup::Tenure);
         }
@@ -260,7 +286,7 @@ impl Options {
     pub fn limit(&self) -> Duration {
         let (start_s, fault_s) = match self.store {
             StoreKind::Redis => (60, 90),
-            StoreKind::Mariadb | StoreKind::Mysql => (120, 150),
+            StoreKind::Mariadb | StoreKind::Mysql | StoreKind::Postgres => (120, 150),
         };
         let round_s = (start_s + fault_s * self.faults().len()) * self.setups().len();
         let all_s = round_s as u64 * u64::from(self.rounds)

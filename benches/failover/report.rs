@@ -245,7 +245,7 @@ impl Row {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::aims::{MARIADB, REDIS};
+    use crate::aims::{MARIADB, POSTGRES, REDIS};
 
     /// A report of two systems without samples.
     fn empty() -> Report {
@@ -286,6 +286,26 @@ mod tests {
         assert_eq!(met(REDIS, [20.0, 30.0, 250.0]), Some(false));
         assert_eq!(met(MARIADB, [20.0, 120.0, 250.0]), Some(true));
         assert_eq!(met(MARIADB, [20.0, 150.0, 250.0]), Some(false));
+    }
+
+    #[test]
+    fn the_longer_of_the_two_limits_applies_to_postgres() {
+        let met = |patroni, by_hand, tenure| {
+            let mut report = empty();
+            for (system, ms) in [
+                ("patroni", patroni),
+                ("by-hand", by_hand),
+                ("tenure", tenure),
+            ] {
+                report.add(system, Fault::Kill, Metric::Served, ms);
+            }
+            report.judge(POSTGRES);
+            report.aims[0].seen[1].met
+        };
+        assert_eq!(met(3_000.0, 100.0, 299.0), Some(true));
+        assert_eq!(met(3_000.0, 100.0, 301.0), Some(false));
+        assert_eq!(met(3_000.0, 300.0, 449.0), Some(true));
+        assert_eq!(met(3_000.0, 300.0, 451.0), Some(false));
     }
 
     #[test]

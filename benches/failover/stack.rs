@@ -23,7 +23,9 @@ pub trait Stack: Sized {
     fn store(&mut self, node: usize) -> &mut Self::Store;
 
     /// The addresses at which the system answers the Sentinel protocol.
-    fn sentinels(&self) -> &[SocketAddr];
+    fn sentinels(&self) -> &[SocketAddr] {
+        &[]
+    }
 
     /// A node's agent, if the system has agents.
     fn agent(&self, _node: usize) -> Option<&Process> {
@@ -45,6 +47,11 @@ pub trait Stack: Sized {
 
     /// Restarts a node's killed store, as an operator would.
     fn readmit(&mut self, node: usize, primary: SocketAddr) -> Result<(), Error>;
+
+    /// Called right after the primary on node `old` was struck. A real system notices that itself.
+    async fn react(&self, _old: usize) -> Result<(), Error> {
+        Ok(())
+    }
 
     /// Asks for a switchover, as an operator would.
     async fn switchover(&self) -> Result<(), Error>;

@@ -4,8 +4,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tenure_benches::postgres;
 use tenure_benches::run::version_of;
 use testkit::Error;
+use testkit::cluster::Cluster;
 use testkit::failover::writer::Protocol;
 use testkit::launcher::Launcher;
 use testkit::mariadb::config::{Files, OPERATOR};
@@ -13,6 +15,8 @@ use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::server::{Mariadb, arguments, program};
 use testkit::mariadb::template::Template;
 use testkit::mariadb::writer::{Insert, prepare};
+use testkit::postgres::server::Postgres;
+use testkit::postgres::writer as postgres_writer;
 use testkit::redis::Redis;
 use testkit::redis::writer::Set;
 use testkit::store::Store;
@@ -34,6 +38,16 @@ pub trait Measured: Store + Sized {
 
     /// Starts an empty instance on each node, and waits until all answer.
     async fn start_all(context: &Context<'_>, launcher: &Launcher) -> Result<Vec<Self>, Error>;
+
+    /// Adds the service, if `tenure adopt` gives this store a policy of its own.
+    async fn add_service(_cluster: &Cluster) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// How often the instance has started. Zero for a store whose fence is no restart.
+    fn starts(&self) -> usize {
+        0
+    }
 
     /// Prepares the first primary for the writers.
     async fn prepare(_primary: SocketAddr) -> Result<(), Error> {
@@ -150,5 +164,44 @@ impl Measured for Mariadb {
 
     fn write(_options: &Options) -> Insert {
         Insert
+    }
+}
+
+impl Measured for Postgres {
+    type Write = postgres_writer::Insert;
+    const AIMS: &[Aim] = aims::POSTGRES;
+
+    fn program(_options: &Options) -> PathBuf {
+        postgres::VERSION.tool("postgres")
+    }
+
+    fn describe(options: &Options) -> Result<String, Error> {
+        let version = version_of(&Self::program(options))?;
+        Ok(format!(
+            "{version}; WAL segments of {} MiB, a commit waits for any one standby; a write is one transaction",
+            postgres::SEGMENT_MIB
+        ))
+    }
+
+    async fn start_all(context: &Context<'_>, launcher: &Launcher) -> Result<Vec<Self>, Error> {
+        let mut all = postgres::servers(context.dir, launcher, &context.network.hosts, "")?;
+        postgres::start(&mut all).await?;
+        Ok(all)
+    }
+
+    async fn add_service(cluster: &Cluster) -> Result<(), Error> {
+        postgres::add_service(cluster, Wait::DEFAULT).await
+    }
+
+    fn starts(&self) -> usize {
+        self.log().matches("starting PostgreSQL").count()
+    }
+
+    async fn prepare(primary: SocketAddr) -> Result<(), Error> {
+        postgres_writer::prepare(primary).await
+    }
+
+    fn write(_options: &Options) -> Self::Write {
+        postgres_writer::Insert
     }
 }

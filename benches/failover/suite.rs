@@ -9,10 +9,12 @@ use testkit::Error;
 use testkit::cluster::Access;
 use testkit::flood::Flood;
 
+use crate::by_hand::{self, ByHand};
 use crate::context::Context;
 use crate::faults;
 use crate::metric::Metric;
 use crate::options::{Fault, Options, Setup};
+use crate::patroni::{self, Patroni};
 use crate::report::Report;
 use crate::sentinel::{self, Sentinel};
 use crate::stack::{SETTLE, Stack};
@@ -46,6 +48,14 @@ pub async fn run<S: Measured>(context: &Context<'_>) -> Result<Report, Error> {
                 }
                 Setup::Valkey { node_timeout } => {
                     let stack = Valkey::start(context, &launcher, node_timeout).await?;
+                    turn.run(stack, &mut report).await?;
+                }
+                Setup::Patroni => {
+                    let stack = Patroni::start(context, &launcher).await?;
+                    turn.run(stack, &mut report).await?;
+                }
+                Setup::ByHand => {
+                    let stack = ByHand::start(context, &launcher).await?;
                     turn.run(stack, &mut report).await?;
                 }
                 Setup::Lease { lease_ms } => {
@@ -92,6 +102,8 @@ fn conditions<S: Measured>(context: &Context<'_>) -> Result<Conditions, Error> {
                 "{}; mutual TLS; the service has a lease of {lease_ms} ms",
                 tenure::describe(options)?
             ),
+            Setup::Patroni => patroni::describe()?,
+            Setup::ByHand => by_hand::DESCRIPTION.to_owned(),
             Setup::Tenure => tenure::describe(options)?,
             Setup::Secure { anonymous_clients } => format!(
                 "{}; mutual TLS; {anonymous_clients} anonymous clients",
@@ -121,7 +133,8 @@ fn method(options: &Options) -> Vec<String> {
          data, runs alone, and suffers each fault once.\n\
          Writers: {writers}, each with one write in flight and a pause of {pace} ms. A writer follows the primary and \
          retries each write until it is acknowledged.\n\
-         Notice: the writer learns of a new primary, from Tenure's watch, any Sentinel or a voter of Valkey.\n\
+         Notice: the writer learns of a new primary, from Tenure's watch, any Sentinel, a voter of Valkey or \
+         PostgreSQL itself.\n\
          Old primary: during stop, hang and cut, more writers stay on its node. It wakes or reconnects {frozen} ms \
          after the new primary's first write. Its acknowledgements count after waking, or while the new primary serves, if the \
          write was sent after the signal or is lost.\n\

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use tenure_benches::postgres;
 use tenure_benches::run::version_of;
 use tenure_client::Consistency;
 use tenure_core::{Command, Millis, Note, Policy, Receipt};
@@ -15,16 +16,20 @@ use testkit::process::Process;
 use testkit::redis::apps::sentinel_tables;
 
 use crate::context::Context;
-use crate::options::Options;
+use crate::options::{Options, StoreKind};
 use crate::stack::{SETTLE, Stack};
 use crate::stores::Measured;
 
 /// Version and settings, in one line.
 pub fn describe(options: &Options) -> Result<String, Error> {
     let version = version_of(&options.tenure)?;
+    let lease_ms = match options.store {
+        StoreKind::Postgres => postgres::LEASE.0,
+        StoreKind::Redis | StoreKind::Mariadb | StoreKind::Mysql => 1_000,
+    };
     Ok(format!(
-        "{version}; {SERVERS} servers and {NODES} agents with default settings (heartbeat 100 ms, lease 1 s, \
-         control_loss pledge); mode strict, no anti-flap window"
+        "{version}; {SERVERS} servers and {NODES} agents with default settings (heartbeat 100 ms, \
+         lease {lease_ms} ms, control_loss pledge); mode strict, no anti-flap window"
     ))
 }
 
@@ -55,13 +60,9 @@ impl<S: Measured> Tenure<S> {
             tables,
             ..cluster::Options::on(&context.monitors).measuring(tenure, launcher)
         };
-        let deployment = Deployment::start(
-            Cluster::start(options).await?,
-            &network.hosts,
-            stores,
-            SETTLE,
-        )
-        .await?;
+        let cluster = Cluster::start(options).await?;
+        S::add_service(&cluster).await?;
+        let deployment = Deployment::start(cluster, &network.hosts, stores, SETTLE).await?;
         let mut stack = Self {
             sentinels,
             deployment,

@@ -2,6 +2,7 @@
 
 mod load;
 mod memory;
+mod pgbench;
 mod speed;
 
 use std::io::Write as _;
@@ -10,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use tenure_benches::group::Group;
 use tenure_benches::report::{Conditions, Report};
 use tenure_benches::run::bounded;
@@ -31,16 +32,19 @@ use speed::Route;
 
 const WAIT: Wait = Wait::seconds(60);
 
-/// Measure the local proxy with Redis.
+/// Measure the local proxy with Redis, or with PostgreSQL and pgbench.
 #[derive(Parser)]
 struct Options {
+    /// The store behind the proxy
+    #[arg(long, value_enum, default_value_t = StoreKind::Redis)]
+    store: StoreKind,
     /// The program to measure
     #[arg(long, env = "TENURE_PROGRAM", default_value = "target/release/tenure")]
     tenure: PathBuf,
     /// Turns of each route in each case
     #[arg(long, default_value_t = 5)]
     turns: usize,
-    /// The length of one turn in milliseconds
+    /// The length of one turn in milliseconds; pgbench rounds it up to seconds
     #[arg(long, default_value_t = 1_000)]
     turn_ms: u64,
     /// Open connections for the measure of memory; the proxy needs two open files for each
@@ -52,6 +56,12 @@ struct Options {
     /// Time limit in seconds
     #[arg(long, default_value_t = 1_800)]
     limit_s: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum StoreKind {
+    Redis,
+    Postgres,
 }
 
 fn main() -> ExitCode {
@@ -109,6 +119,9 @@ async fn bench(options: &Options) -> Result<(), Error> {
     let data = tempfile::tempdir().map_err(Error::failed("making a directory"))?;
     let group = Group::begin(data.path()).map_err(Error::file("watch over", data.path()))?;
     let launcher = Launcher::new(data.path(), Some(group.id()));
+    if options.store == StoreKind::Postgres {
+        return pgbench::bench(options, &launcher).await;
+    }
     let (tenure, host) = (&options.tenure, &Host::LOOPBACK);
     let servers = cluster::Options::servers(SERVERS).measuring(tenure, &launcher);
     let site = Site::start(servers, &launcher).await?;
