@@ -42,7 +42,7 @@ from_one() {
     report 'a restart after each command' "$(total "$top/during-restarts")" ' 0 lost'
     report 'the status before the start' "$(grep -c CRITICAL "$top/statuses" || true) CRITICAL, $(grep -oE '[0-9] of 3 adopted' "$top/statuses" | paste -sd /)" \
         '^0 CRITICAL, 1 of 3 adopted/2 of 3 adopted$'
-    [ "$store" = redis ] || report 'armed after the start' "$(on_each 'cat /etc/mysql/mariadb.conf.d/zz-tenure.cnf' | grep -c read-only) machines" '^3'
+    [ "$store" != mariadb ] || report 'armed after the start' "$(on_each 'cat /etc/mysql/mariadb.conf.d/zz-tenure.cnf' | grep -c read-only) machines" '^3'
     report_check 'after the installation'
 }
 

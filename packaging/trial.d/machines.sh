@@ -23,7 +23,7 @@ guest() {
     ln -s pts/ptmx dev/ptmx
     mount --bind -o ro "$top/packages" mnt
     # Each part enables the databases that it needs.
-    [ -e ../booted ] || find etc/systemd/system/*.wants \( -name 'redis*' -o -name 'mariadb*' -o -name 'keepalived*' \) -delete
+    [ -e ../booted ] || find etc/systemd/system/*.wants \( -name 'redis*' -o -name 'mariadb*' -o -name 'postgresql*' -o -name 'keepalived*' \) -delete
     touch ../booted
     echo "db-$1" > etc/hostname
     printf '10.0.0.%s db-%s\n' 1 1 2 2 3 3 | sed "s/10.0.0.$1/127.0.1.1/; 1i 127.0.0.1 localhost" > etc/hosts

@@ -1,4 +1,4 @@
-# The jobs of the parts `redis` and `mariadb`. Each needs `adopt` before it.
+# The jobs of the parts `redis`, `mariadb` and `postgres`. Each needs `adopt` before it.
 
 start_writer() { start_application writer packaging/trial-writer "$store" "$1" "${2:-$port}"; }
 stop_writer() { stop_application writer; }
@@ -57,7 +57,7 @@ report_check() {
 }
 
 configuration() {
-    on_each "find /etc/{tenure,redis,mysql,systemd/system} /var/lib/tenure/agent/credentials.pem -type f \
+    on_each "find /etc/{tenure,redis,mysql,postgresql,systemd/system} /var/lib/tenure/agent/credentials.pem -type f \
         -printf '%u:%g %m %T@ ' -exec md5sum {} \;
         systemctl show -p Id,MainPID tenure-server tenure-agent tenure-proxy $unit"
 }
@@ -237,6 +237,8 @@ leave() {
     follow Uninstall
     stop_writer
     report leave "$counts" ' 0 refused, 0 lost'
+    # The guide leaves this to the operator.
+    [ "$store" != postgres ] || query "$last" 'ALTER ROLE tenure NOSUPERUSER'
     start_writer "$last" "$own_port"
     follow 'Remove the package'
     stop_writer
