@@ -161,7 +161,7 @@ async fn on_postgres() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs postgres"]
+#[ignore = "needs postgresql-18"]
 async fn on_postgres_18() {
     no_acknowledged_write_is_lost::<Postgres>(Plan::on_postgres(Version::V18), 3).await;
 }

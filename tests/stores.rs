@@ -54,7 +54,7 @@ scenarios!(on_redis, Redis, Plan::default(), #[ignore = "needs redis-server"], #
 scenarios!(on_mariadb, Mariadb, Plan::default(), #[ignore = "needs mariadbd"], #[ignore = "needs mariadbd"]);
 scenarios!(on_mysql, Mariadb, Plan::on(Dialect::MySql), #[ignore = "needs mysqld"], #[ignore = "needs mysqld"]);
 scenarios!(on_postgres, Postgres, Plan::default(), #[ignore = "needs postgres"], #[ignore = "needs postgres"]);
-scenarios!(on_postgres_18, Postgres, Plan::on_postgres(Version::V18), #[ignore = "needs postgres"], #[ignore = "needs postgres"]);
+scenarios!(on_postgres_18, Postgres, Plan::on_postgres(Version::V18), #[ignore = "needs postgresql-18"], #[ignore = "needs postgresql-18"]);
 
 mod released_postgres {
     use super::*;
@@ -107,4 +107,4 @@ conformance!(conformance_on_redis, Redis, Plan::default(), #[ignore = "needs red
 conformance!(conformance_on_mariadb, Mariadb, Plan::default(), #[ignore = "needs mariadbd"]);
 conformance!(conformance_on_mysql, Mariadb, Plan::on(Dialect::MySql), #[ignore = "needs mysqld"]);
 conformance!(conformance_on_postgres, Postgres, Plan::default(), #[ignore = "needs postgres"]);
-conformance!(conformance_on_postgres_18, Postgres, Plan::on_postgres(Version::V18), #[ignore = "needs postgres"]);
+conformance!(conformance_on_postgres_18, Postgres, Plan::on_postgres(Version::V18), #[ignore = "needs postgresql-18"]);

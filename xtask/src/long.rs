@@ -101,9 +101,18 @@ pub struct Aimed {
     #[arg(long)]
     seed: Option<u64>,
     /// Run on this store only
-    #[arg(long, value_name = "STORE")]
-    only: Option<Store>,
+    #[arg(long, value_name = "STORE", value_parser = AIMED_AT.map(|(store, _)| store))]
+    only: Option<String>,
 }
+
+/// The stores of `tests/aimed.rs`, each with what its test needs beyond [`Need::Tests`].
+const AIMED_AT: [(&str, Option<Need>); 5] = [
+    ("redis", None),
+    ("mariadb", None),
+    ("mysql", Some(Need::Mysql)),
+    ("postgres", None),
+    ("postgres-18", Some(Need::Postgres)),
+];
 
 impl Aimed {
     /// Runs `tests/aimed.rs` with `TENURE_AIMED_STEPS` and `TENURE_AIMED_SEED`.
@@ -113,19 +122,13 @@ impl Aimed {
     /// seed.
     pub fn run(&self) -> Result<(), Failure> {
         tools::ensure(Need::Tests)?;
-        let tests = [
-            (Store::Redis, "on_redis"),
-            (Store::Mariadb, "on_mariadb"),
-            (Store::Mysql, "on_mysql"),
-        ];
-        for (store, test) in tests {
-            if self.only.is_some_and(|only| only != store) {
+        for (store, need) in AIMED_AT {
+            if self.only.as_ref().is_some_and(|only| only != store) {
                 continue;
             }
-            if store == Store::Mysql {
-                tools::ensure(Need::Mysql)?;
-            }
-            let command = tests_named(&format!("aimed::{test}"))
+            need.into_iter().try_for_each(tools::ensure)?;
+            let command = tests_named(&format!("aimed::on_{}", store.replace('-', "_")))
+                .arg("--exact")
                 .env("TENURE_AIMED_STEPS", self.steps.to_string())
                 .env("TENURE_AIMED_SEED", seed(self.seed));
             timed("aimed faults", || command.stage("aimed faults"))?;
@@ -286,7 +289,7 @@ pub struct Stores {
 
 /// Each version with the package of conda-forge that has it, unless the full tier has it, and with
 /// its store's name in tests.
-const VERSIONS: [(&str, Option<&str>, &str); 7] = [
+const VERSIONS: [(&str, Option<&str>, &str); 9] = [
     ("redis", None, "redis"),
     ("redis-8", Some("redis-server=8.8.0"), "redis"),
     ("valkey", Some("valkey-server=9.1.0"), "redis"),
@@ -294,6 +297,8 @@ const VERSIONS: [(&str, Option<&str>, &str); 7] = [
     ("mysql-8.0", Some("mysql-server=8.0.33"), "mysql"),
     ("mysql-8.4", Some("mysql-server=8.4.2"), "mysql"),
     ("mysql", None, "mysql"),
+    ("postgres", None, "postgres"),
+    ("postgres-18", None, "postgres_18"),
 ];
 
 impl Stores {
@@ -307,8 +312,10 @@ impl Stores {
             self.versions.is_empty() || self.versions.iter().any(|version| version == name)
         };
         for (name, package, store) in VERSIONS.into_iter().filter(|version| is_wanted(version.0)) {
-            if name == "mysql" {
-                tools::ensure(Need::Mysql)?;
+            match name {
+                "mysql" => tools::ensure(Need::Mysql)?,
+                "postgres-18" => tools::ensure(Need::Postgres)?,
+                _ => {}
             }
             let mut commands =
                 vec![tests_named(&format!("on_{store}::")).env("TENURE_CONFORMANCE", "all")];
