@@ -417,7 +417,7 @@ impl World {
     /// The loop's time once `after` has passed.
     fn loop_time(&self, after: Millis) -> LoopTime {
         LoopTime {
-            elapsed: Duration::from_millis(self.now.after(after).0),
+            elapsed: Duration::from_micros(self.now.after(after).0),
             wall: self.wall(),
         }
     }
