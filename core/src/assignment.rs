@@ -2,7 +2,7 @@
 
 use crate::recovery::Signature;
 use crate::{
-    DataId, Epoch, HistoryId, Loss, Member, MembershipRecord, Millis, NodeId, Note, Position,
+    DataId, Epoch, HistoryId, Loss, Member, MembershipRecord, Millis, Mode, NodeId, Note, Position,
     Revision, ServiceName,
 };
 use minicbor::{Decode, Encode};
@@ -175,6 +175,14 @@ impl Assignment {
         let primary = self.primary.map(|primary| primary.node);
         let all = self.in_sync.union(&self.syncing).copied();
         all.filter(move |node| Some(*node) != primary)
+    }
+
+    /// Whether writes would stop for good in this mode if the node's replica were removed.
+    #[must_use]
+    pub fn depends_on(&self, node: NodeId, mode: Mode) -> bool {
+        let others = self.acknowledgers().filter(|other| *other != node).count();
+        let is_replica = others < self.acknowledgers().count();
+        is_replica && !mode.goes_on_alone() && others < self.acks.min(mode.acks()) as usize
     }
 
     /// The members and the acknowledgements in force.

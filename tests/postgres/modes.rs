@@ -1,10 +1,9 @@
 //! For which standbys the commits wait in each mode.
 
-use tenure_core::{Cause, Command, Mode, Severity};
+use tenure_core::{Cause, Mode, Severity};
 
 use super::deployment::{Deployment, Plan};
 use super::sessions::others;
-use crate::stores::deployment::node;
 
 impl Deployment {
     /// Waits until each commit at `primary` waits for `count` of exactly these nodes.
@@ -30,16 +29,16 @@ impl Deployment {
         deployment
     }
 
-    /// Takes a node's instance out of the service for good.
-    async fn remove(&mut self, number: u64) {
+    /// Asks for the removal of a node's instance, as `tenure service instance remove` does.
+    async fn remove(&self, number: u64) -> Result<(), String> {
+        let (ops, instance) = (self.client.ops(), self.instance(number).await);
+        let removed = ops.remove_instance(&self.service, instance.node, instance.modified);
+        removed.await.map(drop).map_err(|why| why.to_string())
+    }
+
+    async fn shut_down(&mut self, number: u64) {
         self.stop_agent(number).await;
         self.kill(number);
-        self.execute(Command::RemoveInstance {
-            service: self.service.clone(),
-            node: node(number),
-            expected: self.instance(number).await.modified,
-        })
-        .await;
     }
 }
 
@@ -173,20 +172,21 @@ async fn an_asynchronous_primary_waits_for_nobody_and_its_receipt_admits_a_loss(
 async fn a_removed_standby_leaves_the_list() {
     let mut deployment = Deployment::start().await;
     let load = deployment.busy().await;
-    deployment.remove(3).await;
+    deployment.shut_down(3).await;
+    deployment.remove(3).await.expect("one standby is left");
     deployment.waits_for(1, 1, &[2]).await;
     load.acknowledged(50).await;
 
     // A strict primary cannot do without the last one, until an operator says so.
-    deployment.remove(2).await;
-    let list = "SHOW synchronous_standby_names";
-    deployment.shows(1, list, "ANY 1 (tenure_nobody)").await;
-    let waiting = deployment.waiting_commit(1, 1).await;
-    deployment.judged(Severity::Critical).await;
+    let why = deployment.remove(2).await.expect_err("a refusal");
+    assert!(why.contains("would take no writes without db-2"), "{why}");
+    load.acknowledged(50).await;
     deployment
         .policy(|policy| policy.mode = Mode::SYNCHRONOUS)
         .await;
-    waiting.await.expect("no panic").expect("committed");
+    deployment.shut_down(2).await;
+    deployment.remove(2).await.expect("the mode allows it");
+    deployment.waits_for(1, 0, &[]).await;
     load.acknowledged(50).await;
     deployment.nothing_lost(load).await;
     deployment.stop().await;

@@ -113,19 +113,11 @@ pub(super) async fn run(command: InstanceCommand, context: &Context) -> Result<E
         }
         InstanceCommand::Remove { place, expected } => {
             let now = read(&place, context).await?;
-            let what = format!("Removed {} from {}.", place.service, place.node);
-            let (service, node, expected) =
-                (place.service, now.node.into(), expected.or(now.modified));
-            context
-                .execute(
-                    what,
-                    Command::RemoveInstance {
-                        service,
-                        node,
-                        expected,
-                    },
-                )
-                .await
+            let (ops, expected) = (context.ops().await?, expected.or(now.modified));
+            context.done(
+                &ops.remove_instance(&place.service, now.node, expected)
+                    .await?,
+            )
         }
     }
 }

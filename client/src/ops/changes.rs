@@ -14,8 +14,8 @@ use super::{
 use crate::{Error, FailoverOptions, MovedPrimary, ReseedOptions, names};
 use serde::Serialize;
 use tenure_core::{
-    Command, Created, Done, Epoch, Health, NodeId, NodeRef, Note, Period, Problem, RecordKind,
-    Revision, Scope, ServiceName, State, Subject, Timestamp, Topology, TopologyPlan,
+    Command, Created, Done, Epoch, Health, Mode, NodeId, NodeRef, Note, Period, Policy, Problem,
+    RecordKind, Revision, Scope, ServiceName, State, Subject, Timestamp, Topology, TopologyPlan,
     decision::{Blocker, Fact, PlanBlocker, PlanStep},
     limits::{BATCH_COMMANDS_MAX, RECEIPTS_PER_SERVICE_MAX},
     wording::{self, Worded},
@@ -243,6 +243,39 @@ impl Ops {
             what,
             self.client.admin().execute(command).await?,
         ))
+    }
+
+    /// Removes the instance of a service on `node`. [`Error::Invalid`] if the mode is `strict` and
+    /// the other replicas are too few to acknowledge a write.
+    pub async fn remove_instance(
+        &self,
+        service: &str,
+        node: NodeId,
+        expected: Revision,
+    ) -> Result<DoneView, Error> {
+        let service = names::service(service)?;
+        let state = self.service_state(&service).await?;
+        let name = state.named(node);
+        if let Policy::Primary(policy) = find_service(&state, &service)?.policy
+            && let Some(assignment) = state.assignment(&service)
+            && assignment.depends_on(node, policy.mode)
+        {
+            return Err(Error::Invalid(format!(
+                "{service} would take no writes without {name}, because its mode is {} and too few other replicas \
+                 are left. First add another instance, or run `tenure service set {service} mode={}`",
+                policy.mode,
+                Mode::Synchronous {
+                    acks: policy.mode.acks()
+                }
+            )));
+        }
+        let what = format!("Removed {service} from {name}.");
+        let command = Command::RemoveInstance {
+            service,
+            node: node.into(),
+            expected,
+        };
+        self.execute(what, command).await
     }
 
     /// Makes the instance on `node` the first primary of a service. Waits for that instance to run,
