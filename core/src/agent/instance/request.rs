@@ -387,6 +387,17 @@ impl Instance {
 
     /// Delays the next request. Promise 2: only a failed fence delays a fence.
     fn failed(&mut self, now: Moment, failed: &StoreRequest) {
+        // The survey may arrive while an attempt to reach the dead primary is still running.
+        let is_attach = matches!(
+            failed,
+            StoreRequest::Reach {
+                goal: Goal::Replica { .. },
+                ..
+            }
+        );
+        if is_attach && self.goal == Some(Goal::Idle) {
+            return;
+        }
         self.work.not_before = now.after(AGAIN_AFTER);
         if failed.is_fence() {
             self.work.no_fence_before = self.work.not_before;

@@ -51,6 +51,16 @@ fn a_survey_does_not_wait_for_the_pause_after_a_failed_request() {
 }
 
 #[test]
+fn a_request_that_fails_after_the_survey_has_arrived_causes_no_pause() {
+    let mut bench = Bench::new();
+    let (id, _) = one(&bench.direct(replica(1)));
+    bench.granted(bench.beat().sequence, surveyed(1, 9));
+    let mut out = bench.conclude(id, Err(unknown("refused")));
+    out.extend(bench.see(running(1, Observed::Following { linked: false })));
+    assert_eq!(one(&out).1, DETACH);
+}
+
+#[test]
 fn a_primary_without_grants_asks_for_pledges_once_per_heartbeat() {
     let mut bench = Bench::new();
     bench.promoted(1);
