@@ -108,7 +108,6 @@ async fn everything(cluster: &Cluster, applied: u64) -> State {
 }
 
 /// Prints the figures. A run in which nothing happened proves nothing.
-#[expect(clippy::print_stdout, reason = "the figures of the run")]
 fn report(rounds: u32, seed: u64, done: &Done, counts: &Counts) {
     let count = |of: &std::sync::atomic::AtomicU64| of.load(Ordering::Relaxed);
     let (acknowledged, unknown) = (count(&counts.acknowledged), count(&counts.unknown));

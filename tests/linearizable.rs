@@ -145,7 +145,6 @@ fn of(history: &[Recorded], register: usize) -> Vec<Operation> {
     own.map(|recorded| recorded.operation).collect()
 }
 
-#[expect(clippy::print_stdout, reason = "the figures of the run")]
 fn summary(history: &[Recorded], changes: u64) {
     let count = |wanted: fn(&Op) -> bool| {
         history

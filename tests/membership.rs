@@ -94,7 +94,6 @@ async fn a_server_that_was_away_catches_up_by_snapshot_under_load() {
     cluster.stop().await.expect("a clean end");
 }
 
-#[expect(clippy::print_stdout, reason = "the figures of the run")]
 fn say(what: &str) {
     println!("away: {what}");
 }

@@ -38,14 +38,14 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Namespaces and mounts need the privilege. `--init` reaps the processes whose parents a test has killed.
       options: --privileged --init --shm-size 2g
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 26
       - uses: taiki-e/install-action@v2
         with:
           tool: cargo-nextest@0.9.143

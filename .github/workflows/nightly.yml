@@ -18,7 +18,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Namespaces and mounts need the privilege. `--init` reaps the processes whose parents a test has killed.
       options: --privileged --init --shm-size 2g
     strategy:
@@ -49,7 +49,7 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 26
       - if: matrix.tool
         uses: taiki-e/install-action@v2
         with:

@@ -72,7 +72,7 @@ async fn carry_out(copy_driver: Arc<dyn CopyDriver>, order: Order) {
         // The driver has its own time limit. Without this, the leader would take a long fetch for
         // stuck.
         () = async {
-            for looks in 1_u64.. {
+            for looks in 1..=u64::MAX {
                 tokio::time::sleep(LOOK_EVERY).await;
                 order.moved(looks);
             }

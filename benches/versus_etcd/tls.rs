@@ -30,9 +30,12 @@ impl Tls {
         let key =
             PrivateKeyDer::from_pem_slice(file.key.pem().as_bytes()).map_err(io::Error::other)?;
         let chain = file.chain.into_iter().map(Into::into).collect();
-        let config = ClientConfig::builder()
-            .with_root_certificates(roots)
-            .with_client_auth_cert(chain, key);
+        let config =
+            ClientConfig::builder_with_provider(tenure_proto::net::crypto_provider().into())
+                .with_safe_default_protocol_versions()
+                .map_err(io::Error::other)?
+                .with_root_certificates(roots)
+                .with_client_auth_cert(chain, key);
         let mut config = config.map_err(io::Error::other)?;
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Self(Arc::new(config)))

@@ -104,7 +104,9 @@ fn notify(state: NotifyState<'_>) {
 /// Feeds systemd's watchdog whenever `is_alive` says yes. Never returns.
 pub async fn feed_watchdog(is_alive: impl AsyncFn() -> bool) -> Infallible {
     let Some(limit) = sd_notify::watchdog_enabled() else {
-        return std::future::pending().await;
+        loop {
+            std::future::pending::<()>().await;
+        }
     };
     loop {
         if is_alive().await {

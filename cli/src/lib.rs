@@ -37,7 +37,6 @@ use std::process::ExitCode;
 pub use surroundings::Printed;
 
 /// Runs the command that the process's arguments name, and returns its exit code.
-#[must_use]
 pub fn main() -> ExitCode {
     let matches = commands::parser().try_get_matches();
     let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
@@ -53,7 +52,6 @@ pub fn main() -> ExitCode {
 /// and its output. `directory` stands in for `TENURE_DIR`, and the global options take no values
 /// from the environment. This does not suit the commands that run until a signal stops them.
 #[doc(hidden)]
-#[must_use]
 pub fn run_embedded(
     arguments: Vec<String>,
     directory: PathBuf,

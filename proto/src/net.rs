@@ -42,7 +42,7 @@ pub use channel::{Channel, RELAY_HEADER};
 pub use connection::Connection;
 pub use connections::{Connections, Remote};
 #[cfg(feature = "tls")]
-pub use tls::{Expect, HttpVersion, Security, TlsIdentity};
+pub use tls::{Expect, HttpVersion, Security, TlsIdentity, crypto_provider};
 
 /// How a connection is secured. This build has no TLS.
 #[cfg(not(feature = "tls"))]

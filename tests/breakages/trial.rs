@@ -200,9 +200,9 @@ impl<S: Breakable> Trial<S> {
             .every_ms(500)
             .until("the repair", async || {
                 let findings = self.findings().await;
-                for node in 0..NODES {
+                for (node, store) in self.stores.iter().enumerate() {
                     if let Some(statements) = advice(&findings, node) {
-                        self.stores[node].run(&statements).await?;
+                        store.run(&statements).await?;
                     }
                 }
                 findings.is_empty().then_some(()).ok_or(findings)

@@ -68,7 +68,7 @@ impl Writer {
         self.shell(&format!("git init -q writer-{own}"))
             .await
             .expect("git runs");
-        for round in own.. {
+        for round in own..=usize::MAX {
             let _turn = self.turn.read().await;
             let (item, node) = (format!("item-{}", round % ITEMS), round * (own + 1) % NODES);
             let (data, began) = (

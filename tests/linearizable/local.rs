@@ -198,7 +198,6 @@ fn check_ages(run: &Run) {
     }
 }
 
-#[expect(clippy::print_stdout, reason = "the figures of the run")]
 fn summary(run: &Run) {
     let all = |seen: &Seen| seen.answered.lock().expect("nobody panicked").clone();
     let answered: Vec<Answered> = run.servers.iter().flat_map(all).collect();

@@ -11,11 +11,6 @@
 //! cargo test --test models -- --ignored --nocapture    # the large bounds, for some minutes
 //! ```
 
-#![expect(
-    clippy::print_stdout,
-    reason = "the numbers of states are for the reader"
-)]
-
 mod leases;
 mod log;
 mod members;

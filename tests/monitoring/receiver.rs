@@ -34,7 +34,12 @@ pub fn certified(file: &Path) -> TlsAcceptor {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
     std::fs::write(file, made.cert.pem()).expect("written");
     let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
-    let config = ServerConfig::builder().with_no_client_auth();
+    let builder =
+        ServerConfig::builder_with_provider(Arc::new(tenure_proto::net::crypto_provider()));
+    let config = builder
+        .with_safe_default_protocol_versions()
+        .expect("TLS")
+        .with_no_client_auth();
     let config = config.with_single_cert(vec![made.cert.der().clone()], key.into());
     Arc::new(config.expect("a fitting key")).into()
 }

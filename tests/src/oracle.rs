@@ -61,7 +61,6 @@ impl Oracle {
 }
 
 impl Drop for Oracle {
-    #[expect(clippy::print_stderr, reason = "a second panic would abort all tests")]
     fn drop(&mut self) {
         match self.wrong.lock().take() {
             // An outage that lasts usually ends its test with a timeout, which says less.

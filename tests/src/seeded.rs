@@ -32,7 +32,6 @@ impl Seeded {
 }
 
 impl Drop for Seeded {
-    #[expect(clippy::print_stderr, reason = "how to repeat the run")]
     fn drop(&mut self) {
         let Self {
             steps,

@@ -151,7 +151,6 @@ async fn kill_while_paused<S: Kind>(deployment: &mut Deployment<S>, primary: u64
 
 /// Carries out `by_default` actions, or as many as the environment says. `repeat` is the command
 /// that repeats a run.
-#[expect(clippy::print_stdout, reason = "a failure needs the steps before it")]
 pub async fn run<S: Kind, A: Act<S>>(
     mut deployment: Deployment<S>,
     by_default: u32,

@@ -117,7 +117,6 @@ async fn look_on(
     }
 }
 
-#[expect(clippy::print_stdout, reason = "the figures of a long run")]
 fn summary(count: usize, writes: u64, mut delays: Vec<Duration>) {
     delays.sort_unstable();
     let median = delays.get(delays.len() / 2).copied().unwrap_or_default();

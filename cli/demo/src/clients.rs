@@ -73,7 +73,7 @@ impl<'a> Load<'a> {
             | DemoService::Git
             | DemoService::Files => 100,
         });
-        for number in 1.. {
+        for number in 1..=u64::MAX {
             let began = Instant::now();
             match timeout(ANSWER_WITHIN, self.request(number)).await {
                 Ok(Ok(())) => {

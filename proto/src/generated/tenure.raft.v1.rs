@@ -252,8 +252,13 @@ pub struct VoteRequest {
     pub vote: ::core::option::Option<Vote>,
     #[prost(message, optional, tag = "2")]
     pub last_log: ::core::option::Option<LogId>,
+    /// Whether `transfer_from` is set. Only earlier versions read this.
     #[prost(bool, tag = "3")]
     pub leadership_transfer: bool,
+    /// The vote of the leader that has handed over to this candidate. A voter waives its lease only for
+    /// that leader, so a delayed transfer cannot depose a later one.
+    #[prost(message, optional, tag = "4")]
+    pub transfer_from: ::core::option::Option<Vote>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VoteResponse {
@@ -418,6 +423,7 @@ pub mod raft_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -623,6 +629,7 @@ pub mod raft_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RaftServer.

@@ -17,7 +17,7 @@ use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring as provider, verify_tls13_signature};
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring, verify_tls13_signature};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use tokio_rustls::rustls::{
@@ -249,8 +249,18 @@ fn parts(file: &CredentialsFile) -> (Vec<CertificateDer<'static>>, PrivateKeyDer
     (chain, PrivateKeyDer::Pkcs8(file.key.pkcs8()))
 }
 
+/// The cryptography of all TLS connections, also of those to stores and webhooks.
+#[must_use]
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but the alternative builds a large C library"
+)]
+pub fn crypto_provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
 fn client_config(file: Option<&CredentialsFile>) -> Result<Arc<ClientConfig>, Error> {
-    let provider = Arc::new(provider::default_provider());
+    let provider = Arc::new(crypto_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
@@ -265,7 +275,7 @@ fn client_config(file: Option<&CredentialsFile>) -> Result<Arc<ClientConfig>, Er
 }
 
 fn server_config(file: &CredentialsFile) -> Result<Arc<ServerConfig>, Error> {
-    let provider = Arc::new(provider::default_provider());
+    let provider = Arc::new(crypto_provider());
     let (chain, key) = parts(file);
     let mut config = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])?

@@ -289,7 +289,11 @@ pub(super) async fn change(consensus: &Consensus, what: Change) -> Result<(), Me
 }
 
 fn change_error(
-    error: &ChangeMembershipError<tenure_storage::types::CommittedLeaderId, u64>,
+    error: &ChangeMembershipError<
+        tenure_storage::types::CommittedLeaderId,
+        u64,
+        impl openraft::errors::ErrorSource,
+    >,
 ) -> MembershipError {
     match error {
         ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_) => {
@@ -298,6 +302,9 @@ fn change_error(
         ChangeMembershipError::EmptyMembership(_)
         | ChangeMembershipError::LearnerNotFound(_)
         | ChangeMembershipError::UnsupportedMembershipTransition(_)
+        | ChangeMembershipError::UnprovenReadWriteIntersection(_)
+        | ChangeMembershipError::WriteVoterWithoutReceiveLogs(_)
+        | ChangeMembershipError::UserDefined(_)
         | ChangeMembershipError::NodeMetadataChanged(_) => {
             MembershipError::Invalid(error.to_string())
         }

@@ -55,7 +55,10 @@ pub(super) async fn serve(mut proposed: mpsc::Receiver<Write>, raft: Raft) {
             .drain(..)
             .map(|write| (write.payload, write.answer))
             .unzip();
-        match raft.client_write_many(payloads).await {
+        match raft
+            .client_write_many(payloads, openraft::raft::WriteOption::default())
+            .await
+        {
             Ok(outcomes) => drop(tokio::spawn(
                 deliver(outcomes, answers).map(|()| drop(turn)),
             )),

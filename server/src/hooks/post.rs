@@ -10,7 +10,7 @@ use hyper::header::{self, HeaderName, HeaderValue};
 use tenure_proto::net::{self, Wire};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, pem::PemObject as _};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto::ring};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::config::hooks::Post;
 
@@ -102,10 +102,11 @@ fn connector(target: &Post) -> Result<TlsConnector, Failure> {
     let text = std::fs::read(path).map_err(|why| unreadable(path, &why))?;
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&text).flatten());
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()?
-        .with_root_certificates(roots)
-        .with_no_client_auth();
+    let config =
+        ClientConfig::builder_with_provider(Arc::new(tenure_proto::net::crypto_provider()))
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
     Ok(Arc::new(config).into())
 }
 

@@ -179,7 +179,7 @@ fn raft_config(config: &ServerConfig) -> Result<RaftConfig, StartError> {
         // elected again.
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
-        backoff: "10ms 20ms ...500ms".to_owned(),
+        backoff: Some("10ms 20ms ...500ms".to_owned()),
         ..RaftConfig::default()
     }
     .validate()

@@ -3,8 +3,9 @@
 //! Without this, a leader that was frozen could confirm a read or grant leases after another server
 //! was elected:
 //!
-//! - openraft treats one answer as the answer to *every* append that ends at the same entry. It
-//!   concludes that this server still led when the latest of them was made.
+//! - openraft may treat one answer as the answer to *every* append that ends at the same entry, as
+//!   the alphas of 0.10 did. It then concludes that this server still led when the latest of them
+//!   was made.
 //! - An append without entries only says what is committed. It ends where the append before it
 //!   ended.
 //! - So an old answer also confirms the newer append, which no follower has received. A leader that

@@ -15,8 +15,8 @@ use openraft::network::{
     RPCTypes, RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use tenure_proto::raft as pb;
 use tenure_proto::raft::link_request::Body as Ask;
@@ -40,7 +40,7 @@ const NOTICE_WAITS: Duration = Duration::from_millis(1);
 const WITHDRAWN_MAX: u32 = 8;
 
 type Rpc<T> = Result<T, RPCError<TypeConfig>>;
-type AppendResult = Rpc<StreamAppendResult<TypeConfig>>;
+type AppendResult = Rpc<openraft::raft::AppendResult<TypeConfig>>;
 
 /// Creates openraft's clients for other servers.
 pub(crate) struct Network {
@@ -125,7 +125,7 @@ impl PeerClient {
     /// Refuses to ask for votes during the quiet time after a start. A restarted server has
     /// forgotten whose lease it confirmed, and its vote for itself counts too.
     fn check_quiet(&self, request: &VoteRequest<TypeConfig>) -> Rpc<()> {
-        if request.leadership_transfer || !self.links.peers.is_quiet() {
+        if request.leadership_transfer_from.is_some() || !self.links.peers.is_quiet() {
             return Ok(());
         }
         let why = "this server has just started and does not start an election yet";

@@ -305,21 +305,8 @@ async fn replicate(
 }
 
 async fn heartbeat(raft: &Raft, request: AppendEntriesRequest<TypeConfig>) -> Answer {
-    let last = request
-        .entries
-        .last()
-        .map(|entry| entry.log_id)
-        .or(request.prev_log_id);
-    let previous = request.prev_log_id;
     match raft.append_entries(request).await {
-        // A conflict is about the previous entry, and this append names none.
-        Ok(response) if response.is_conflict() && previous.is_none() => {
-            Answer::Failed("the log conflicts with an append that names no previous entry".into())
-        }
-        Ok(response) => {
-            let result = response.into_stream_result(previous, last);
-            Answer::Append(wire::append_result_to_wire(&result))
-        }
+        Ok(result) => Answer::Append(wire::append_result_to_wire(&result)),
         Err(error) => Answer::Failed(error.to_string()),
     }
 }
@@ -338,7 +325,7 @@ impl Service {
                 let request = wire::vote_request(request).map_err(|error| error.to_string())?;
                 // A leadership transfer needs no quiet time, because the leader itself has given up
                 // its lease.
-                if !request.leadership_transfer {
+                if request.leadership_transfer_from.is_none() {
                     self.check_quiet()?;
                 }
                 let term = request.vote.leader_id.term;

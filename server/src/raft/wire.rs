@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tenure_proto::raft as pb;
 use tenure_storage::types::{
@@ -152,27 +152,30 @@ pub(crate) fn append(wire: pb::AppendRequest) -> Parsed<AppendEntriesRequest<Typ
     })
 }
 
-pub(crate) fn append_result_to_wire(result: &StreamAppendResult<TypeConfig>) -> pb::AppendResponse {
+pub(crate) fn append_result_to_wire(result: &AppendResult<TypeConfig>) -> pb::AppendResponse {
     use pb::append_response::Result as Wire;
     let result = match result {
         Ok(Some(stored)) => Wire::Stored(log_id_to_wire(stored)),
         Ok(None) => Wire::StoredNothing(true),
-        Err(StreamAppendError::Conflict(at)) => Wire::Conflict(log_id_to_wire(at)),
-        Err(StreamAppendError::HigherVote(vote)) => Wire::HigherVote(vote_to_wire(vote)),
+        Err(AppendError::Conflict { log_id, .. }) => Wire::Conflict(log_id_to_wire(log_id)),
+        Err(AppendError::HigherVote(vote)) => Wire::HigherVote(vote_to_wire(vote)),
     };
     pb::AppendResponse {
         result: Some(result),
     }
 }
 
-pub(crate) fn append_result(wire: pb::AppendResponse) -> Parsed<StreamAppendResult<TypeConfig>> {
+pub(crate) fn append_result(wire: pb::AppendResponse) -> Parsed<AppendResult<TypeConfig>> {
     use pb::append_response::Result as Wire;
     Ok(
         match wire.result.ok_or(Malformed("the result of an append"))? {
             Wire::Stored(id) => Ok(opt_log_id(Some(id))),
             Wire::StoredNothing(_) => Ok(None),
-            Wire::Conflict(id) => Err(StreamAppendError::Conflict(log_id(id.term, id.index))),
-            Wire::HigherVote(higher) => Err(StreamAppendError::HigherVote(vote(Some(higher))?)),
+            Wire::Conflict(id) => Err(AppendError::Conflict {
+                log_id: log_id(id.term, id.index),
+                hint: None,
+            }),
+            Wire::HigherVote(higher) => Err(AppendError::HigherVote(vote(Some(higher))?)),
         },
     )
 }
@@ -181,13 +184,17 @@ pub(crate) fn vote_request_to_wire(request: &VoteRequest<TypeConfig>) -> pb::Vot
     pb::VoteRequest {
         vote: Some(vote_to_wire(&request.vote)),
         last_log: opt_to_wire(request.last_log_id.as_ref()),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
+        transfer_from: request.leadership_transfer_from.as_ref().map(vote_to_wire),
     }
 }
 
 pub(crate) fn vote_request(wire: pb::VoteRequest) -> Parsed<VoteRequest<TypeConfig>> {
     let mut request = VoteRequest::new(vote(wire.vote)?, opt_log_id(wire.last_log));
-    request.leadership_transfer = wire.leadership_transfer;
+    request.leadership_transfer_from = wire
+        .transfer_from
+        .map(|from| vote(Some(from)))
+        .transpose()?;
     Ok(request)
 }
 

@@ -308,7 +308,7 @@ impl Leases {
             false => state.lease,
         };
         let until = self.granter_until(state.now, longest);
-        let holder = Some(member(Node::A)).filter(|_| self.rules.have(Rule::InheritLease));
+        let holder = self.rules.have(Rule::InheritLease).then(|| member(Node::A));
         state.give_up();
         state.leader = Leader {
             leases: Arc::new(OutstandingLeases::inherit(holder, true, until)),

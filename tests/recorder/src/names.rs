@@ -1,6 +1,6 @@
 //! The functions that create, rename and remove files and directories.
 
-use std::ffi::CStr;
+use std::ffi::{CStr, VaList};
 
 use libc::{AT_FDCWD, c_char, c_int, c_uint, mode_t};
 
@@ -42,16 +42,23 @@ fn opening(directory: c_int, path: *const c_char, flags: c_int, mode: mode_t) ->
     fd
 }
 
-// `open` takes its mode as a variable argument; on Linux's 64-bit conventions that is passed like a
-// named one.
-#[unsafe(no_mangle)]
-unsafe extern "C" fn open(path: *const c_char, flags: c_int, mode: mode_t) -> c_int {
-    opening(AT_FDCWD, path, flags, mode)
+/// The caller of `open` passes a mode only with the flags that create a file.
+fn mode_in(mut rest: VaList<'_>, flags: c_int) -> mode_t {
+    if flags & libc::O_CREAT == 0 && flags & libc::O_TMPFILE != libc::O_TMPFILE {
+        return 0;
+    }
+    // SAFETY: with these flags, `open` demands a mode.
+    unsafe { rest.next_arg() }
 }
 
 #[unsafe(no_mangle)]
-unsafe extern "C" fn open64(path: *const c_char, flags: c_int, mode: mode_t) -> c_int {
-    opening(AT_FDCWD, path, flags, mode)
+unsafe extern "C" fn open(path: *const c_char, flags: c_int, rest: ...) -> c_int {
+    opening(AT_FDCWD, path, flags, mode_in(rest, flags))
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn open64(path: *const c_char, flags: c_int, rest: ...) -> c_int {
+    opening(AT_FDCWD, path, flags, mode_in(rest, flags))
 }
 
 #[unsafe(no_mangle)]
@@ -59,9 +66,9 @@ unsafe extern "C" fn openat(
     directory: c_int,
     path: *const c_char,
     flags: c_int,
-    mode: mode_t,
+    rest: ...
 ) -> c_int {
-    opening(directory, path, flags, mode)
+    opening(directory, path, flags, mode_in(rest, flags))
 }
 
 #[unsafe(no_mangle)]
@@ -69,9 +76,9 @@ unsafe extern "C" fn openat64(
     directory: c_int,
     path: *const c_char,
     flags: c_int,
-    mode: mode_t,
+    rest: ...
 ) -> c_int {
-    opening(directory, path, flags, mode)
+    opening(directory, path, flags, mode_in(rest, flags))
 }
 
 #[unsafe(no_mangle)]

@@ -393,10 +393,6 @@ impl Cluster {
 }
 
 impl Drop for Cluster {
-    #[expect(
-        clippy::print_stderr,
-        reason = "the test has failed, and this says why"
-    )]
     fn drop(&mut self) {
         if !std::thread::panicking() {
             return;

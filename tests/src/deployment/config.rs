@@ -55,7 +55,7 @@ impl AgentFile {
             node: node_name(number),
             zone: None,
             // The checks need a real socket.
-            checks: Some(any).filter(|_| !tenure_proto::net::is_simulated()),
+            checks: (!tenure_proto::net::is_simulated()).then_some(any),
             pledges: any,
         }
     }

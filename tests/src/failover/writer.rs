@@ -65,7 +65,7 @@ pub(super) struct Writer<P: Protocol> {
 impl<P: Protocol> Writer<P> {
     /// Writes until the future is dropped.
     pub async fn run(mut self) {
-        for number in 0.. {
+        for number in 0..=u64::MAX {
             while self.attempt(number).await != Some(Outcome::Acknowledged) {}
             let pause = if self.take_turn() { self.pace } else { REST };
             tokio::time::sleep(pause).await;
@@ -75,9 +75,7 @@ impl<P: Protocol> Writer<P> {
     /// Whether the group still writes at full pace. Each call subtracts one from `busy_for`.
     fn take_turn(&self) -> bool {
         let one_less = |left: u64| left.checked_sub(1);
-        self.busy_for
-            .fetch_update(Relaxed, Relaxed, one_less)
-            .is_ok()
+        self.busy_for.try_update(Relaxed, Relaxed, one_less).is_ok()
     }
 
     /// Tries a write once. Returns `None` if the writer could not connect, or the primary moved.

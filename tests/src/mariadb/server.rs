@@ -229,10 +229,6 @@ impl Store for Mariadb {
 }
 
 impl Drop for Mariadb {
-    #[expect(
-        clippy::print_stderr,
-        reason = "a crash of the server may be why the test fails"
-    )]
     fn drop(&mut self) {
         self.shared.is_over.store(true, Ordering::Relaxed);
         if let Some(starter) = self.starter.take() {
@@ -255,10 +251,6 @@ impl Shared {
 
     /// Starts the server. If the previous process exited by itself, prints the end of its log
     /// first.
-    #[expect(
-        clippy::print_stdout,
-        reason = "the reason for the exit must be visible"
-    )]
     fn start(&self) -> Result<(), ProcessError> {
         let mut process = self.lock();
         if let Err(ended) = process.check() {

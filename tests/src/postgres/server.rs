@@ -237,10 +237,6 @@ impl Store for Postgres {
 }
 
 impl Drop for Postgres {
-    #[expect(
-        clippy::print_stderr,
-        reason = "the server's log may say why the test fails"
-    )]
     fn drop(&mut self) {
         self.shared.is_over.store(true, Ordering::Relaxed);
         if let Some(manager) = self.manager.take() {

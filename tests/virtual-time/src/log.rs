@@ -47,7 +47,6 @@ pub(crate) fn to<T>(file: Option<Rc<File>>, work: impl FnOnce() -> T) -> T {
 struct Writer;
 
 impl Write for Writer {
-    #[expect(clippy::print_stderr, reason = "the test runner captures only this")]
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         match CURRENT.with_borrow(Clone::clone) {
             Some(file) => file.as_ref().write_all(line)?,

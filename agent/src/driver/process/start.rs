@@ -74,7 +74,7 @@ impl Starter {
     /// Why the latest start failed.
     pub(super) fn failed(&mut self) -> Option<StoreError> {
         match self.step.state() {
-            LongStepState::Failed { error, .. } => Some(error).filter(|_| !self.has_answered),
+            LongStepState::Failed { error, .. } => (!self.has_answered).then_some(error),
             LongStepState::Idle | LongStepState::Running { .. } | LongStepState::Done { .. } => {
                 None
             }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::Deserialize;
+use tenure_proto::net::crypto_provider;
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
@@ -74,7 +74,7 @@ impl Tls {
         let pem = settings.read()?;
         let connector = settings.connector(&pem)?;
         // mysql_async uses the default provider, and panics if a program has two and names none.
-        let _named_before = ring::default_provider().install_default();
+        let _named_before = crypto_provider().install_default();
         Ok(Self {
             settings,
             loaded: Arc::new(Mutex::new((pem, connector))),
@@ -155,7 +155,7 @@ impl TlsSettings {
                 .add(certificate)
                 .map_err(|why| self.refused("ca", why))?;
         }
-        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let builder = ClientConfig::builder_with_provider(Arc::new(crypto_provider()))
             .with_safe_default_protocol_versions()
             .map_err(|why| self.refused("ca", why))?
             .with_root_certificates(roots);

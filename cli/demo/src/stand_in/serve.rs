@@ -39,7 +39,7 @@ pub async fn run(listen: SocketAddr) -> Result<(), Error> {
 
 async fn serve(listener: TcpListener, shared: Shared) {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    for number in 0.. {
+    for number in 0..=u64::MAX {
         let accepted = listener.accept().await;
         let (Ok((stream, _)), Ok(place)) = (accepted, places.clone().try_acquire_owned()) else {
             // Connections or files have run out. Some may be free a moment later.

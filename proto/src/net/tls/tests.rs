@@ -4,7 +4,6 @@ use std::sync::Arc;
 use tenure_core::access::Principal;
 use tenure_core::{Revision, ServerId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
-use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::*;
@@ -38,7 +37,7 @@ async fn a_certificate_is_worth_nothing_without_its_key() {
     let real = file();
     let honest = TlsIdentity::new(real.clone()).unwrap();
     for (key, counts) in [(parts(&real).1, true), (parts(&file()).1, false)] {
-        let key = default_provider()
+        let key = super::crypto_provider()
             .key_provider
             .load_private_key(key)
             .unwrap();

@@ -546,7 +546,7 @@ pub(super) fn own_log(consensus: &Consensus) -> v1::RaftStatusResponse {
     let written = written.and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
     let sync = consensus.meters().sync_p99();
     // The real disk would leak into a simulation too.
-    let disk = Some(consensus.disk()).filter(|_| !tenure_proto::net::is_simulated());
+    let disk = (!tenure_proto::net::is_simulated()).then(|| consensus.disk());
     let directory_lost = disk.clone().and_then(Result::err).unwrap_or_default();
     let disk = disk.and_then(Result::ok);
     let (late, backup_error) = consensus.meters().late_backup().unzip();

@@ -32,6 +32,7 @@ pub(super) fn reply(
                     opt_codes: Vec::new(),
                     udp_packet_size: UDP_BYTES_MAX,
                     version: 0,
+                    flags: 0,
                 });
             }
             if query.has_flags(PacketFlag::RECURSION_DESIRED) {

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use ring::digest::{SHA256, digest};
 use tenure_host::secret;
+use tenure_proto::net::crypto_provider;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
@@ -101,7 +101,7 @@ fn certificates(key: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, 
 }
 
 fn acceptor(files: &SentinelTls) -> Result<TlsAcceptor, String> {
-    let provider = Arc::new(default_provider());
+    let provider = Arc::new(crypto_provider());
     let clients = match &files.ca_file {
         None => WebPkiClientVerifier::no_client_auth(),
         Some(path) => {

@@ -129,7 +129,7 @@ impl Event {
         }
         // The upper bits of the count are flags.
         let count = number(self.body(), 0, 4)? & 0x0fff_ffff;
-        let entries = self.body().get(4..)?.chunks_exact(16);
+        let entries = self.body().get(4..)?.as_chunks::<16>().0.iter();
         let entries = entries.take(usize::try_from(count).ok()?).map(|entry| {
             let domain = number(entry, 0, 4)?;
             let server = number(entry, 4, 4)?;

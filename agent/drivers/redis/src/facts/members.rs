@@ -139,7 +139,7 @@ impl Attachments {
             Some(users) => {
                 admission.add_accounts(&self.members, run, users);
                 // A member that has left may be behind any connection that is older than that.
-                let adopted_up_to = Some(adopted_up_to).filter(|_| admission.stale.is_empty());
+                let adopted_up_to = admission.stale.is_empty().then_some(adopted_up_to);
                 self.links_by_account(run, adopted_up_to)
             }
             None => self.links_by_address(shared_user, adopted_up_to),

@@ -83,9 +83,9 @@ pub async fn ask_sentinel(
 }
 
 fn record(value: &Value) -> Option<(Endpoint, bool)> {
-    let pairs = value.as_sequence()?.chunks_exact(2);
+    let pairs = value.as_sequence()?.as_chunks().0.iter();
     let fields =
-        BTreeMap::from_iter(pairs.filter_map(|pair| Some((text(&pair[0])?, text(&pair[1])?))));
+        BTreeMap::from_iter(pairs.filter_map(|[key, value]| Some((text(key)?, text(value)?))));
     let endpoint = endpoint_of(fields.get("ip")?, fields.get("port")?.parse().ok()?)?;
     Some((endpoint, !fields.get("flags")?.contains("_down")))
 }

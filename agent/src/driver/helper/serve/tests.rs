@@ -1,7 +1,6 @@
 //! The helper with a driver that exists only here, whose backups are tar files.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
 
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt as _;
