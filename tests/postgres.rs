@@ -11,3 +11,4 @@ mod reports;
 mod returns;
 mod sessions;
 mod slots;
+mod starts;

@@ -191,3 +191,18 @@ async fn a_removed_standby_leaves_the_list() {
     deployment.nothing_lost(load).await;
     deployment.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
+async fn commits_go_on_waiting_although_the_agents_database_has_its_own_setting() {
+    let deployment = Deployment::start().await;
+    let own = "ALTER DATABASE postgres SET synchronous_commit = on";
+    let reconnect = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'tenure-agent'";
+    let off = "ALTER SYSTEM SET synchronous_commit = off";
+    deployment
+        .tell(1, &[own, reconnect, off, "SELECT pg_reload_conf()"])
+        .await;
+    let in_files = "SELECT setting FROM pg_file_settings WHERE name = 'synchronous_commit' ORDER BY seqno DESC LIMIT 1";
+    deployment.shows(1, in_files, "on").await;
+    deployment.stop().await;
+}

@@ -173,3 +173,24 @@ async fn the_consumer_of_a_failover_slot_misses_no_commit() {
     assert_eq!(consumer.0, BTreeSet::from_iter(rows));
     deployment.finish(load).await;
 }
+
+/// With feedback from its standbys, a primary's slots keep the rows that their queries may need.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
+async fn the_slots_of_a_former_primary_keep_no_dead_rows() {
+    let plan = Plan {
+        settings: "hot_standby_feedback = on\nwal_receiver_status_interval = 1s",
+        ..Plan::default()
+    };
+    let deployment = Deployment::of(plan).await;
+    let load = deployment.busy().await;
+    let keeping = "SELECT count(xmin) FROM pg_replication_slots";
+    deployment.shows(1, keeping, "2").await;
+    deployment.switchover_when_possible(Some(2)).await;
+    deployment.all_stream_from(2).await;
+    let now = deployment.ask(2, "SELECT pg_current_xact_id()").await;
+    let have_moved_on =
+        format!("SELECT count(*) FROM pg_replication_slots WHERE xmin::text::bigint > {now}");
+    deployment.shows(2, &have_moved_on, "2").await;
+    deployment.finish(load).await;
+}

@@ -270,6 +270,8 @@ async fn secure(
 pub(crate) enum Depth {
     Usual,
     WithRetention,
+    /// Also the configuration files.
+    Whole,
 }
 
 /// One session. Drop it after a timeout, or if a call was cancelled.
@@ -400,13 +402,18 @@ impl Connection {
         };
         let retention = match depth {
             Depth::Usual => None,
-            Depth::WithRetention => Some(self.retention(&server).await?),
+            Depth::WithRetention | Depth::Whole => Some(self.retention(&server).await?),
+        };
+        let files = match depth {
+            Depth::Usual | Depth::WithRetention => None,
+            Depth::Whole => Some(self.ask(&sql::config_files()).await?),
         };
         Ok(Snapshot {
             server,
             status,
             wal,
             retention,
+            files,
         })
     }
 

@@ -19,7 +19,7 @@ use tenure_core::{Endpoint, Epoch, Millis, Moment, Position};
 use crate::facts::history::History;
 use crate::facts::jobs::{Job, JobOutput, Jobs};
 use crate::facts::names::slot_of_name;
-use crate::facts::snapshot::{Setting, Snapshot};
+use crate::facts::snapshot::{ConfigFiles, Setting, Snapshot};
 use crate::facts::wal::Lsn;
 use crate::facts::{
     Facts, Known, Layout, Notes, Postmaster, Reading, Replacement, Role, ServerState,
@@ -37,6 +37,8 @@ const SLOT_KEPT_FOR: Millis = Millis(30 * 60_000);
 const HANDS_OVER_FOR: Millis = Millis(5_000);
 /// A server that keeps exiting after a rewind or a copy gets another copy after this many starts.
 const STARTS_MAX: u32 = 4;
+/// After this time, a server that has not opened may be waiting for WAL that will never come.
+const OPENS_WITHIN: Millis = Millis(2_000);
 
 /// What the driver has found out for one reading.
 #[derive(Debug)]
@@ -88,6 +90,7 @@ struct OfProcess {
     unused_slots: BTreeMap<String, Moment>,
     lag: lag::ReplayLag,
     archiver_fails_at: Option<String>,
+    files: ConfigFiles,
     /// The latest reading.
     latest: Option<Snapshot>,
 }
@@ -110,6 +113,7 @@ pub(crate) struct Memory {
     /// The latest reading of its primary, which may be gone by now.
     primary: Option<Snapshot>,
     noted_at: Option<Moment>,
+    starting_since: Option<Moment>,
     /// The latest error with which only an operator can help.
     blocked: Option<(String, Moment)>,
 }
@@ -123,6 +127,7 @@ impl Memory {
                 jobs: Jobs::default(),
                 fetched: None,
                 is_left_stopped: false,
+                is_slow_to_open: false,
                 is_pooler_paused: false,
             },
             process: OfProcess::default(),
@@ -134,6 +139,7 @@ impl Memory {
             fetching: None,
             primary: None,
             noted_at: None,
+            starting_since: None,
             blocked: None,
         }
     }
@@ -205,6 +211,11 @@ impl Memory {
         self.pooler_paused_until.take_if(|until| now >= *until);
         self.known.is_pooler_paused = self.pooler_paused_until.is_some();
         self.handed_over.take_if(|(_, until)| now >= *until);
+        let is_starting = matches!(answers, Answers::Other(ServerState::Starting));
+        self.starting_since = is_starting.then(|| self.starting_since.unwrap_or(now));
+        self.known.is_slow_to_open = self
+            .starting_since
+            .is_some_and(|since| now.since(since) >= OPENS_WITHIN);
         let server = match answers {
             Answers::Running(answer) => {
                 ServerState::Running(Box::new(self.of_running(*answer, now)))
@@ -257,6 +268,9 @@ impl Memory {
                 .archiver_fails_at
                 .clone_from(&retention.archiver_fails_at);
         }
+        if let Some(files) = &own.files {
+            process.files = files.clone();
+        }
         process.lag.see(&own, now);
         process.latest = Some(own.clone());
         let saved = process
@@ -302,6 +316,7 @@ impl Memory {
             jobs.forget(Job::Checkpoint);
         }
         jobs.end_pause(Job::Start);
+        jobs.end_pause(Job::EndRecovery);
         self.known.is_left_stopped = false;
         notes.postmaster = Some(postmaster);
         notes.layout = Some(Layout {
@@ -317,6 +332,7 @@ impl Memory {
             process.is_writable || own.wal.received.is_some() || status.waits_for_wal();
         if process.is_writable {
             self.is_fenced = false;
+            notes.own_timeline = status.timeline;
             // The former primary's agent may have died with the pooler paused.
             let is_promoted = process.promotion.take().is_some();
             notes.is_resume_due |= is_promoted && self.known.settings.pooler.is_some();

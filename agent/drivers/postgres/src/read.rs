@@ -21,7 +21,8 @@ use crate::host::find_postmaster;
 use crate::memory::{Answers, RunningAnswer};
 use crate::sql;
 
-/// How often the agent looks at all files in `pg_wal`, and a standby's agent at the primary.
+/// How often the agent looks at the files in `pg_wal` and at the configuration, and a standby's
+/// agent at the primary.
 const UPKEEP_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) const NOT_LOCAL: &str = "the server's processes are not visible here, so the agent could not fence it. Run the agent \
@@ -156,7 +157,7 @@ impl Postgres {
         let ended = self.ended_jobs();
         self.remember(|memory, now| memory.jobs_ended(ended, now));
         let depth = match purpose {
-            Purpose::Observation if self.upkeep.is_due(UPKEEP_EVERY) => Depth::WithRetention,
+            Purpose::Observation if self.upkeep.is_due(UPKEEP_EVERY) => Depth::Whole,
             Purpose::Observation | Purpose::Goal(..) => Depth::Usual,
         };
         let (mut own, mut postmaster) = match (self.read_own(depth).await, purpose) {

@@ -28,6 +28,10 @@ pub(crate) const WAITING_SESSION: &str = "-c synchronous_commit=on";
 /// More settings that only a superuser may choose.
 pub(crate) const QUIET_SESSION: &str = "-c log_statement=none -c log_min_duration_statement=-1";
 
+/// The settings that must be at least as high on a standby as on its primary.
+const LIMITS: &str = "ARRAY['max_connections', 'max_worker_processes', 'max_wal_senders', \
+    'max_prepared_transactions', 'max_locks_per_transaction']";
+
 /// A statement that changes nothing, and returns one value as text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Query(String);
@@ -54,7 +58,7 @@ pub(crate) fn literal(text: &str) -> String {
 }
 
 pub(crate) fn server() -> Query {
-    let text = "SELECT json_build_object(
+    let text = format!("SELECT json_build_object(
         'version', split_part(current_setting('server_version'), ' ', 1),
         'major', current_setting('server_version_num')::int / 10000,
         'system', (SELECT system_identifier::text FROM pg_control_system()),
@@ -63,29 +67,36 @@ pub(crate) fn server() -> Query {
         'pid_file', pg_read_file('postmaster.pid'),
         'segment_size', pg_size_bytes(current_setting('wal_segment_size')),
         'limits', (SELECT json_object_agg(name, current_setting(name)::int)
-            FROM unnest(ARRAY['max_connections', 'max_worker_processes', 'max_wal_senders',
-                'max_prepared_transactions', 'max_locks_per_transaction']) name),
+            FROM unnest({LIMITS}) name),
         'wal_level', current_setting('wal_level'),
         'hot_standby', current_setting('hot_standby')::bool,
         'follows_latest_timeline', current_setting('recovery_target_timeline') = 'latest',
+        'has_recovery_target', concat(current_setting('recovery_target'), current_setting('recovery_target_lsn'),
+            current_setting('recovery_target_name'), current_setting('recovery_target_time'),
+            current_setting('recovery_target_xid')) <> '',
         'archives', current_setting('archive_mode') <> 'off',
         'logs_hints', current_setting('wal_log_hints')::bool OR current_setting('data_checksums')::bool,
-        'max_slots', current_setting('max_replication_slots')::int)::text";
-    Query(text.to_owned())
+        'max_slots', current_setting('max_replication_slots')::int)::text");
+    Query(text)
 }
 
-/// The values of the agent's settings as one JSON object. `synchronous_commit` counts as `on` where
-/// a role or a database has its own value, which `ALTER SYSTEM` could not change.
+/// The `synchronous_commit` of clients in general. It comes from the files if the agent's role or
+/// database has its own value, or had one when this session began.
+const SYNCHRONOUS_COMMIT: &str = "CASE
+    WHEN EXISTS (SELECT FROM pg_db_role_setting WHERE setconfig::text LIKE '%synchronous_commit=%'
+            AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
+            AND setrole IN (0, (SELECT oid FROM pg_roles WHERE rolname = session_user)))
+        OR (current_setting('synchronous_commit') <> 'on' AND (SELECT source FROM pg_settings
+            WHERE name = 'synchronous_commit') IN ('global', 'database', 'user', 'database user'))
+    THEN coalesce((SELECT CASE WHEN setting ~* '^(false|no|0)$' THEN 'off' ELSE lower(setting) END
+        FROM pg_file_settings WHERE lower(name) = 'synchronous_commit' ORDER BY seqno DESC LIMIT 1), 'on')
+    ELSE current_setting('synchronous_commit') END";
+
+/// The values of the agent's settings as one JSON object.
 fn values() -> String {
-    let pair = |setting: Setting| {
-        match (setting, setting.name()) {
-        (Setting::SynchronousCommit, name) => format!(
-            "'{name}', CASE WHEN current_setting('{name}') = 'on' THEN 'on' ELSE (SELECT CASE
-                WHEN source IN ('global', 'database', 'user', 'database user') THEN 'on' ELSE setting END
-                FROM pg_settings WHERE name = '{name}') END"
-        ),
+    let pair = |setting: Setting| match (setting, setting.name()) {
+        (Setting::SynchronousCommit, name) => format!("'{name}', {SYNCHRONOUS_COMMIT}"),
         (_, name) => format!("'{name}', current_setting('{name}', true)"),
-    }
     };
     let pairs = Setting::ALL.map(pair).join(", ");
     format!("json_strip_nulls(json_build_object({pairs}))")
@@ -137,6 +148,7 @@ pub(crate) fn status() -> Query {
         'slots', (SELECT coalesce(json_agg(json_build_object(
                 'name', slot_name, 'is_logical', slot_type = 'logical', 'is_active', active,
                 'keeps_from', CASE WHEN wal_status <> 'lost' THEN restart_lsn END,
+                'keeps_rows', xmin IS NOT NULL OR catalog_xmin IS NOT NULL,
                 'fails_over', coalesce((to_json(slot) ->> 'failover')::bool, false),
                 'is_synced', coalesce((to_json(slot) ->> 'synced')::bool, false),
                 'is_temporary', temporary)), '[]')
@@ -194,6 +206,24 @@ pub(crate) fn retention() -> Query {
         'checkpoint', redo_lsn,
         'checkpoint_timeline', timeline_id)::text FROM pg_control_checkpoint()";
     Query(text.to_owned())
+}
+
+/// A valid value that needs a restart counts as an error in `pg_file_settings` too. Reading that
+/// view marks such a setting in `pg_settings`, which must therefore be read afterwards.
+pub(crate) fn config_files() -> Query {
+    Query(format!(
+        "WITH line AS MATERIALIZED (SELECT *, CASE WHEN error IS NOT NULL THEN coalesce(
+            (SELECT pending_restart FROM pg_settings s WHERE s.name = lower(f.name)), error LIKE '%restart%') END AS needs_restart
+            FROM pg_file_settings f)
+        SELECT json_build_object(
+        'error', (SELECT concat_ws(' ', error, 'for ' || name, 'in line ' || sourceline, 'of ' || sourcefile)
+            FROM line WHERE NOT needs_restart ORDER BY seqno LIMIT 1),
+        'are_ignored', (SELECT coalesce(bool_or(NOT needs_restart) AND NOT bool_or(applied), false) FROM line),
+        'next_limits', CASE WHEN EXISTS (SELECT FROM line WHERE needs_restart) THEN (
+            SELECT json_object_agg(name, coalesce(
+                (SELECT setting FROM line WHERE lower(line.name) = s.name ORDER BY seqno DESC LIMIT 1), boot_val))
+            FROM pg_settings s WHERE pending_restart AND name = ANY ({LIMITS})) END)::text"
+    ))
 }
 
 /// What `tenure check` and the comparison of instances need beyond a reading.

@@ -12,6 +12,7 @@ const LONGEST_PAUSE: Millis = Millis(30_000);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Job {
     Start,
+    EndRecovery,
     Checkpoint,
     CheckpointPrimary,
     SaveTail,
@@ -67,9 +68,11 @@ impl Jobs {
         self.pauses.get(&job)?.failure.as_deref()
     }
 
-    /// Whether a job is changing the files of the stopped server.
+    /// Whether a job may be changing the files of the stopped server.
     pub(crate) fn is_replacing(&self) -> bool {
-        self.is_running(Job::Rewind) || self.is_running(Job::Swap)
+        [Job::EndRecovery, Job::Rewind, Job::Swap]
+            .into_iter()
+            .any(|job| self.is_running(job))
     }
 
     pub(crate) fn begin(&mut self, job: Job) {

@@ -71,7 +71,7 @@ pub(crate) enum Role {
 pub(crate) enum Replacement {
     /// Unless its job is running, the files are damaged.
     Begun,
-    /// The files are complete, but the server has yet to open with them. After a rewind it needs
+    /// The files are complete, but the server has yet to open with them. It may need
     /// WAL from the primary of this epoch for that.
     Written { epoch: Epoch, starts: u32 },
 }
@@ -98,6 +98,8 @@ pub(crate) struct Notes {
     pub(crate) is_standalone: bool,
     /// A recent position of the primary, which a backup of its disk would lack.
     pub(crate) recent: Position,
+    /// The timeline on which the server has taken writes, until it follows another one.
+    pub(crate) own_timeline: Option<u32>,
     /// Whether the agent has stopped the server, and has not seen it since.
     pub(crate) is_start_due: bool,
     /// The list that the agent has set last on the primary.
@@ -169,6 +171,8 @@ pub(crate) struct Known {
     pub(crate) fetched: Option<Epoch>,
     /// Whether somebody else has shut the server down.
     pub(crate) is_left_stopped: bool,
+    /// Whether the server has been starting for longer than is usual.
+    pub(crate) is_slow_to_open: bool,
     /// Whether the pooler is paused for a switchover that may still go on.
     pub(crate) is_pooler_paused: bool,
 }
@@ -190,6 +194,10 @@ impl Known {
                 Job::CheckpointPrimary,
                 "the primary is making the checkpoint that a rewind needs",
             ),
+            (
+                Job::EndRecovery,
+                "the server is slow to open, so the agent checks whether it waits for more WAL, and then ends its recovery",
+            ),
             (Job::Rewind, "the agent is rewinding the data"),
             (Job::Fetch, "the agent is copying all data from the primary"),
             (Job::Swap, "the agent is replacing the data directory"),
@@ -198,6 +206,26 @@ impl Known {
             .into_iter()
             .filter(|(job, _)| self.jobs.is_running(*job));
         running.next().map(|(_, activity)| activity)
+    }
+
+    /// What to say of a server that has not opened yet.
+    pub(crate) fn why_starting(&self) -> String {
+        let why = match (self.activity(), self.jobs.failure(Job::EndRecovery)) {
+            (Some(activity), _) => activity,
+            (None, Some(failure)) => {
+                return format!(
+                    "the server is starting, and the agent could not end its recovery ({failure})"
+                );
+            }
+            (None, None) if self.is_slow_to_open => {
+                "the server is still starting. If its log shows that it waits for WAL which it cannot get, give it a \
+                 copy with `tenure service reseed --only`"
+            }
+            (None, None) => {
+                "the server is starting, and replays its WAL before it accepts connections"
+            }
+        };
+        why.to_owned()
     }
 
     /// The position on which the leader may rely.

@@ -42,6 +42,12 @@ pub(crate) fn obstacles(own: &Snapshot) -> Vec<InspectionFinding> {
         Vec::new(),
     );
     unless(
+        !server.has_recovery_target,
+        "a recovery target is still set, so this server would stop there as a standby, or promote itself. Remove \
+         the recovery_target settings, and restart the server",
+        Vec::new(),
+    );
+    unless(
         server.max_slots.min(senders) >= SLOTS_LEAST,
         "max_replication_slots and max_wal_senders must both be at least 5. Raise them, and restart the server",
         Vec::new(),

@@ -77,6 +77,7 @@ pub(crate) struct Server {
     pub(crate) wal_level: String,
     pub(crate) hot_standby: bool,
     pub(crate) follows_latest_timeline: bool,
+    pub(crate) has_recovery_target: bool,
     pub(crate) archives: bool,
     /// Whether it has data checksums or `wal_log_hints`, one of which `pg_rewind` needs.
     pub(crate) logs_hints: bool,
@@ -143,6 +144,8 @@ pub(crate) struct Slot {
     pub(crate) is_active: bool,
     /// From where it keeps WAL. None if it keeps none, also after it was invalidated.
     pub(crate) keeps_from: Option<Lsn>,
+    /// Whether it keeps `VACUUM` from removing dead rows.
+    pub(crate) keeps_rows: bool,
     /// Whether standbys are meant to have a copy. Only from version 17 on.
     pub(crate) fails_over: bool,
     /// Whether it is such a copy.
@@ -257,6 +260,40 @@ pub(crate) struct Retention {
     pub(crate) checkpoint_timeline: u32,
 }
 
+/// What the configuration files say, which may differ from what the server has loaded.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+pub(crate) struct ConfigFiles {
+    /// The first error with which the server would not start, and its place.
+    error: Option<String>,
+    /// Whether a reload would change nothing at all, because of an error.
+    pub(crate) are_ignored: bool,
+    /// The values in [`Server::limits`] that the next start will change.
+    next_limits: Option<BTreeMap<String, String>>,
+}
+
+impl ConfigFiles {
+    /// Why the server would not start again. Every start is that of a standby, which refuses limits
+    /// below those in `of_primary`.
+    pub(crate) fn problem(&self, of_primary: &BTreeMap<String, u64>) -> Option<String> {
+        if let Some(error) = &self.error {
+            let result = match self.are_ignored {
+                true => "the agent can change no setting, and the server would not start again",
+                false => "the server would not start again",
+            };
+            return Some(format!(
+                "the configuration has an error, so {result}. Correct it ({error})"
+            ));
+        }
+        self.next_limits.iter().flatten().find_map(|(name, next)| {
+            let (next, least) = (next.parse::<u64>().ok()?, *of_primary.get(name)?);
+            (next < least).then(|| format!(
+                "the configuration lowers {name} to {next}, but the primary has {least}, so the server would not start \
+                 again. Undo that, and lower it as docs/guides/postgres.md describes"
+            ))
+        })
+    }
+}
+
 /// One reading of a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Snapshot {
@@ -265,6 +302,8 @@ pub(crate) struct Snapshot {
     pub(crate) wal: WalEnd,
     /// None unless it was asked for.
     pub(crate) retention: Option<Retention>,
+    /// None unless they were asked for.
+    pub(crate) files: Option<ConfigFiles>,
 }
 
 impl Snapshot {

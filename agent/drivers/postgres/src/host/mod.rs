@@ -8,6 +8,7 @@
 mod archive;
 mod exit;
 mod processes;
+mod recovery;
 mod replace;
 
 use std::fs::File;
@@ -48,6 +49,11 @@ pub(crate) enum Task {
     /// Checks that the server may start, and makes it start as a standby. The helper also starts
     /// it.
     Start(StartAfter),
+    /// Asks whether the server waits for more WAL before it opens, and has none beyond this
+    /// timeline.
+    WatchStart(u32),
+    /// Stops such a server, and writes the WAL that it waits for.
+    EndRecovery,
     WritePassfile(String),
     /// Stops the server, runs `pg_rewind`, and adds these settings.
     Rewind {
@@ -59,8 +65,11 @@ pub(crate) enum Task {
         source: String,
         mib_per_second: u16,
     },
-    /// Stops the server, and puts that directory in the place of its data.
-    Swap(Aside),
+    /// Stops the server, and puts that directory in the place of its data, with these settings.
+    Swap {
+        aside: Aside,
+        settings: Values,
+    },
     Rearchive {
         size: SegmentSize,
         segments: Vec<SegmentRange>,
@@ -81,6 +90,8 @@ pub(crate) enum Answer {
     Done,
     Stopped(Stopped),
     LeftStopped,
+    /// The server would never open by itself.
+    Stuck,
 }
 
 /// The part of `global/pg_control` that has had the same layout since version 11.
@@ -180,7 +191,13 @@ impl Layout {
                     ));
                 }
                 make_standby(datadir)?;
+                replace::set_starts(datadir, replace::Starts::Allowed)?;
             }
+            Task::WatchStart(timeline) if recovery::is_stuck(datadir, timeline) => {
+                return Ok(Answer::Stuck);
+            }
+            Task::WatchStart(_) => {}
+            Task::EndRecovery => recovery::end(self, access)?,
             Task::WritePassfile(text) => {
                 let file = self.passfile();
                 tenure_host::durable::write(&file, text.as_bytes())
@@ -191,7 +208,7 @@ impl Layout {
                 source,
                 mib_per_second,
             } => replace::fetch(self, &source, mib_per_second, access)?,
-            Task::Swap(aside) => replace::swap(self, aside, access)?,
+            Task::Swap { aside, settings } => replace::swap(self, aside, &settings, access)?,
             Task::Rearchive {
                 size,
                 segments,
@@ -226,7 +243,10 @@ impl HelperTasks for Layout {
     ) -> Result<Answer, StoreError> {
         let owner = call.owner_of(&self.datadir)?;
         // A unit with `Restart=` would otherwise start the server while its files are changed.
-        if matches!(task, Task::Rewind { .. } | Task::Swap(_)) {
+        if matches!(
+            task,
+            Task::EndRecovery | Task::Rewind { .. } | Task::Swap { .. }
+        ) {
             call.systemctl("stop").await?;
         }
         let is_start = matches!(task, Task::Start(_));
@@ -261,8 +281,10 @@ impl Host {
         let within = match task {
             Task::Stop(orderly) => orderly.unwrap_or_default() + processes::GONE_WITHIN * 2,
             Task::Start(_) => self.settings.common.process.start_within,
-            Task::WritePassfile(_) | Task::Rearchive { .. } => ANSWER_WITHIN,
-            Task::Rewind { .. } | Task::Fetch { .. } | Task::Swap(_) => REPLACED_WITHIN,
+            Task::WatchStart(_) | Task::WritePassfile(_) | Task::Rearchive { .. } => ANSWER_WITHIN,
+            Task::EndRecovery | Task::Rewind { .. } | Task::Fetch { .. } | Task::Swap { .. } => {
+                REPLACED_WITHIN
+            }
         };
         if let Some(helper) = &self.settings.helper {
             return helper.ask(task, within, access).await;

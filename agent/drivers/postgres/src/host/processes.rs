@@ -77,6 +77,18 @@ impl Family {
     }
 }
 
+/// The process that replays the WAL.
+pub(super) fn replay(datadir: &Path) -> Option<Process> {
+    let is_replay = |process: &Process| {
+        let title = process.cmdline().unwrap_or_default().join(" ");
+        title.contains(": startup")
+    };
+    let family = Family::of(datadir).0.into_keys();
+    family
+        .filter_map(|pid| Process::new(pid).ok())
+        .find(is_replay)
+}
+
 /// Returns once all processes are gone. With `orderly`, a fast shutdown gets that long first.
 pub(super) fn stop(
     datadir: &Path,

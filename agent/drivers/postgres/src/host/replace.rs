@@ -16,7 +16,7 @@ use tenure_client::store::{StoreError, WriteAccess};
 
 use super::{Lock, SHUTS_DOWN_WITHIN, make_standby, processes};
 use crate::facts::Layout;
-use crate::facts::snapshot::{Setting, Values};
+use crate::facts::snapshot::Values;
 
 /// The ending of the directory with the instance's own configuration. It exists only from before
 /// the data are changed until the configuration is back, also across an interruption.
@@ -24,7 +24,7 @@ const CONFIGURATION: &str = "tenure-conf";
 /// How much of a program's error output an error repeats.
 const COMPLAINT_BYTES_MAX: usize = 300;
 
-fn run(
+pub(super) fn run(
     layout: &Layout,
     program: &str,
     arguments: &[&OsStr],
@@ -135,20 +135,23 @@ fn configure(directory: &Path, kept: &Path, settings: &Values) -> Result<(), Sto
 
 /// Whether a server may start in a data directory.
 #[derive(Clone, Copy)]
-enum Starts {
+pub(super) enum Starts {
     Allowed,
     Barred,
 }
 
 /// PostgreSQL refuses a data directory that others may enter, although they can read none of its
 /// files. Without this, an operator or a reboot could start a server whose files are being changed.
-fn set_starts(datadir: &Path, starts: Starts) -> Result<(), StoreError> {
+pub(super) fn set_starts(datadir: &Path, starts: Starts) -> Result<(), StoreError> {
     let change = || {
-        let mode = datadir.metadata()?.permissions().mode();
+        let before = datadir.metadata()?.permissions().mode();
         let mode = match starts {
-            Starts::Allowed => mode & !0o001,
-            Starts::Barred => mode | 0o001,
+            Starts::Allowed => before & !0o001,
+            Starts::Barred => before | 0o001,
         };
+        if mode == before {
+            return Ok(());
+        }
         fs::set_permissions(datadir, fs::Permissions::from_mode(mode))?;
         File::open(datadir)?.sync_all()
     };
@@ -211,19 +214,19 @@ pub(super) fn fetch(
     run(layout, "pg_basebackup", &arguments, &lock)
 }
 
-pub(super) fn swap(layout: &Layout, aside: Aside, access: &WriteAccess) -> Result<(), StoreError> {
+pub(super) fn swap(
+    layout: &Layout,
+    aside: Aside,
+    settings: &Values,
+    access: &WriteAccess,
+) -> Result<(), StoreError> {
     let datadir = &layout.datadir;
     let (copy, old) = (beside(datadir, NEW), beside(datadir, aside.ending()));
     let _locked = (Lock::of_data(datadir)?, Lock::of_copy(datadir)?);
     set_starts(datadir, Starts::Barred)?;
     processes::stop(datadir, Some(SHUTS_DOWN_WITHIN), access)?;
     let kept = put_configuration_aside(datadir)?;
-    // The copy opens without the primary, and is compared with it like any other standby.
-    configure(
-        &copy,
-        &kept,
-        &Values::from([(Setting::PrimaryConninfo, String::new())]),
-    )?;
+    configure(&copy, &kept, settings)?;
     for aside in aside.emptied() {
         remove(&beside(datadir, aside.ending()), access)?;
     }

@@ -1,5 +1,6 @@
 //! Says what the core must know of an instance: its role, its health, and its problems.
 
+use tenure_agent::driver::health::ProbeStatus;
 use tenure_core::store::{Observation, Observed};
 use tenure_core::{
     AckControl, Attributes, Health, InstanceFacts, Millis, Moment, Note, OptOut, Presence, Unfit,
@@ -54,13 +55,10 @@ impl Memory {
     }
 
     fn of_starting(&self) -> Observation {
-        let activity = self.known.activity();
-        let why = activity
-            .unwrap_or("the server is starting, and replays its WAL before it accepts connections");
         Observation {
             presence: Presence::Running,
             health: Health::Starting,
-            note: Note::truncated(why),
+            note: Note::truncated(&self.known.why_starting()),
             ..Observation::nothing()
         }
     }
@@ -125,6 +123,10 @@ impl Memory {
                 wording::listed(&facts.lower_limits)
             ));
         }
+        // A failover could not detach it, and would wait for that.
+        if facts.own.status.in_recovery && self.process.files.are_ignored {
+            return self.problem_in_files(facts);
+        }
         if facts.own.status.waits_for_archive() {
             return Some(HANGS_IN_RESTORE.to_owned());
         }
@@ -148,9 +150,10 @@ impl Memory {
     fn of_answering(&self, facts: &Facts, now: Moment) -> Observation {
         let (notes, role) = (self.notes(), self.role(facts));
         let is_probed = self.wishes().probe.is_some();
-        let probe = Some(facts.probe.clone())
-            .filter(|_| is_probed)
-            .unwrap_or_default();
+        let probe = match is_probed {
+            true => facts.probe.clone(),
+            false => ProbeStatus::default(),
+        };
         let (failing, warnings) = (self.why_failing(facts, now), self.warnings(facts));
         let activity = self
             .known
@@ -168,7 +171,10 @@ impl Memory {
             probe.why,
             activity.map(str::to_owned).or(unlinked),
         ];
-        let errors = Vec::from_iter(errors.into_iter().flatten().chain(warnings.clone()));
+        let more = warnings
+            .iter()
+            .filter(|warning| Some(*warning) != failing.as_ref());
+        let errors = Vec::from_iter(errors.into_iter().flatten().chain(more.cloned()));
         let health = match (failing.is_some(), facts.is_settled, errors.is_empty()) {
             (true, _, _) => Health::Failing,
             (false, false, _) => Health::Starting,
@@ -198,10 +204,19 @@ impl Memory {
         Some(senders.find(|sender| sender.name == name)?.counts)
     }
 
+    fn problem_in_files(&self, facts: &Facts) -> Option<String> {
+        let primary = self
+            .primary
+            .as_ref()
+            .filter(|_| facts.own.status.in_recovery);
+        let limits = &primary.unwrap_or(&facts.own).server.limits;
+        self.process.files.problem(limits)
+    }
+
     /// What an operator should change, although the instance may serve.
     fn warnings(&self, facts: &Facts) -> Vec<String> {
         let (known, status) = (&self.known, &facts.own.status);
-        let mut warnings = Vec::new();
+        let mut warnings = Vec::from_iter(self.problem_in_files(facts));
         if status.is_replay_paused && facts.lower_limits.is_empty() {
             warnings.push("the replay is paused. Run `SELECT pg_wal_replay_resume()`".to_owned());
         }

@@ -37,6 +37,7 @@ impl Step {
     pub(crate) fn job(&self) -> Option<Job> {
         match self {
             Self::Start => Some(Job::Start),
+            Self::EndRecovery(_) => Some(Job::EndRecovery),
             Self::Checkpoint => Some(Job::Checkpoint),
             Self::CheckpointPrimary(_) => Some(Job::CheckpointPrimary),
             Self::SaveTail(_) => Some(Job::SaveTail),
@@ -105,12 +106,12 @@ impl Memory {
         }
     }
 
-    /// A rewound server cannot open without the WAL of the primary that it was rewound to, and its
+    /// After a rewind or a copy, a server may need more WAL of that primary before it opens, and its
     /// agent cannot point it elsewhere before it has opened.
     fn see_epoch(&mut self, present: Epoch) {
         let notes = &mut self.known.notes;
         let has_waited_in_vain = matches!(notes.replacement, Some(Replacement::Written { epoch, starts: 1.. }) if epoch != present);
-        if has_waited_in_vain && notes.link.is_some() {
+        if has_waited_in_vain {
             notes.replacement = Some(Replacement::Begun);
         }
     }
@@ -132,7 +133,7 @@ impl Memory {
             .for_each(|job| self.known.jobs.begin(job));
         let (notes, process) = (&mut self.known.notes, &mut self.process);
         match step {
-            Step::Stop => notes.is_start_due = true,
+            Step::Stop | Step::EndRecovery(_) => notes.is_start_due = true,
             Step::Start => {
                 if let Some(Replacement::Written { starts, .. }) = &mut notes.replacement {
                     *starts += 1;
@@ -153,6 +154,7 @@ impl Memory {
             Step::Attach(link, permit) => {
                 notes.rejoin.note(permit);
                 (notes.link, notes.needs_copy) = (Some(link.clone()), None);
+                notes.own_timeline = None;
                 self.take_role(Role::Standby, facts);
                 self.give_up_copy();
             }
@@ -164,9 +166,9 @@ impl Memory {
                 self.begin_replacement(*epoch);
             }
             Step::Fetch(epoch, ..) => self.fetching = Some(*epoch),
-            Step::Swap(epoch, _, permit) => {
+            Step::Swap(epoch, link, _, permit) => {
                 notes.rejoin.note(permit);
-                (notes.link, self.known.fetched) = (None, None);
+                (notes.link, self.known.fetched) = (Some(link.clone()), None);
                 self.begin_replacement(*epoch);
             }
             Step::StartFenced
@@ -218,7 +220,7 @@ impl Memory {
         let notes = &mut self.known.notes;
         notes.runs.give_up();
         (notes.role, notes.is_start_due) = (Role::Standby, true);
-        notes.replacement = Some(Replacement::Begun);
+        (notes.replacement, notes.own_timeline) = (Some(Replacement::Begun), None);
         notes.needs_copy = Some(CopyNeed::ToFollow);
         self.fetching = Some(epoch);
     }
@@ -244,7 +246,7 @@ impl Memory {
         };
         // Only an answer of the server shows that a start has worked.
         match job {
-            Job::Start => known.jobs.pause(job, None),
+            Job::Start | Job::EndRecovery => known.jobs.pause(job, None),
             Job::Checkpoint
             | Job::CheckpointPrimary
             | Job::SaveTail
@@ -263,6 +265,7 @@ impl Memory {
                 process.is_checkpoint_due = false;
                 known.notes.is_list_pending &= process.wants_checkpoint;
             }
+            (Job::EndRecovery, _) => known.jobs.end_pause(Job::Start),
             (Job::Fetch, _) => known.fetched = epoch,
             (Job::Rewind | Job::Swap, _) => {
                 let epoch = epoch.unwrap_or(Epoch(0));

@@ -313,6 +313,7 @@ impl Server {
             is_logical: false,
             is_active: senders.iter().any(|user| user.slot.as_ref() == Some(name)),
             keeps_from: from.map(lsn),
+            keeps_rows: false,
             fails_over: false,
             is_synced: false,
             is_temporary: false,
@@ -354,6 +355,7 @@ impl Server {
                 received: (in_recovery && self.has_asked).then_some(end),
                 replayed,
             },
+            files: None,
             retention: Some(Retention {
                 oldest: lsn(self.oldest),
                 unarchived: None,
@@ -380,6 +382,7 @@ fn about(system: &str) -> Arc<snapshot::Server> {
         wal_level: "replica".to_owned(),
         hot_standby: true,
         follows_latest_timeline: true,
+        has_recovery_target: false,
         archives: false,
         logs_hints: true,
         max_slots: 10,

@@ -14,7 +14,7 @@ use super::server::{Phase, Timelines, is_write, length};
 use crate::facts::history::Kinship;
 use crate::facts::jobs::JobOutput;
 use crate::facts::names::slot_of;
-use crate::facts::snapshot::{Setting, Values};
+use crate::facts::snapshot::Values;
 use crate::facts::{Facts, Link};
 use crate::plan::{self, SlotOrder, Step, Tail};
 
@@ -88,6 +88,7 @@ impl Cluster {
                 unreachable!("the model has no queries, no pooler and no archive")
             }
             Step::Start
+            | Step::EndRecovery(_)
             | Step::Checkpoint
             | Step::CheckpointPrimary(_)
             | Step::SaveTail(_)
@@ -216,7 +217,9 @@ impl Cluster {
                     timelines: self.server(primary).timelines.clone(),
                 });
             }
-            Step::Swap(..) => self.swap(world, node),
+            Step::Swap(_, link, ..) => self.swap(world, node, link),
+            // The model has no subtransactions, so its servers open by themselves.
+            Step::EndRecovery(_) => {}
             Step::Stop
             | Step::Configure(_)
             | Step::StartFenced
@@ -311,13 +314,13 @@ impl Cluster {
         Ok(())
     }
 
-    fn swap(&mut self, world: &mut World, node: u64) {
+    fn swap(&mut self, world: &mut World, node: u64, link: &Link) {
         let Some(Backup { log, timelines }) = self.instance(node).backup.take() else {
             world.broken(&format!("n{node} swaps its data without a copy"));
         };
-        let detached = Values::from([(Setting::PrimaryConninfo, String::new())]);
+        let settings = plan::settings_of(&self.instances[&node].settings(), link);
         self.stop(world, node);
-        self.replace_files(world.now, node, timelines, &detached);
+        self.replace_files(world.now, node, timelines, &settings);
         let server = self.server_mut(node);
         (server.oldest, server.checkpoint.at) = (log.len(), log.len());
         let store = world.store_at(self.at(node));

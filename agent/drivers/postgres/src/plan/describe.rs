@@ -11,6 +11,7 @@ impl fmt::Display for Step {
         match self {
             Self::Stop => write!(f, "stopping the server"),
             Self::Start => write!(f, "starting the server"),
+            Self::EndRecovery(_) => write!(f, "ending a recovery that waits for more WAL"),
             Self::Configure(values) => {
                 let names = Vec::from_iter(values.keys().map(|setting| setting.name()));
                 write!(f, "setting {}", wording::listed(&names))

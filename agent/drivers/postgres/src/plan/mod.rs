@@ -16,6 +16,7 @@ use tenure_agent::driver::rejoin::RejoinPermit;
 use tenure_core::store::{Aspect, Attempt, Goal, Next, Proof, StepKind};
 use tenure_core::{CopyNeed, Endpoint, Epoch, Millis};
 
+use crate::facts::jobs::Job;
 use crate::facts::snapshot::Values;
 use crate::facts::wal::{Lsn, SegmentRange};
 use crate::facts::{Facts, Known, Link, Reading, ServerState};
@@ -36,6 +37,8 @@ pub(crate) enum Step {
     /// The fence: ends all processes, so that the server starts as a standby of nobody.
     Stop,
     Start,
+    /// Lets a server open that waits for more WAL of this timeline, which nobody else writes.
+    EndRecovery(u32),
     /// Changes settings and reloads them.
     Configure(Values),
     /// Makes the server start as a standby from now on.
@@ -64,7 +67,7 @@ pub(crate) enum Step {
     Rewind(Epoch, Link, RejoinPermit),
     /// Copies the primary's data into a directory beside the instance's own.
     Fetch(Epoch, Endpoint, RejoinPermit),
-    Swap(Epoch, Aside, RejoinPermit),
+    Swap(Epoch, Link, Aside, RejoinPermit),
     Slots(Vec<SlotOrder>),
     /// Hands the archiver these segments and history files of earlier timelines.
     Rearchive(Vec<SegmentRange>, Vec<u32>),
@@ -90,8 +93,11 @@ pub(crate) enum SlotOrder {
 pub(crate) fn plan(reading: &Reading, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
     let known = &reading.known;
     let facts = match &reading.server {
-        ServerState::Running(facts) => facts,
-        ServerState::Starting => return Next::NotYet("the server is starting".to_owned()),
+        ServerState::Running(facts) if !known.jobs.is_running(Job::EndRecovery) => facts,
+        // That job may be about to stop the server.
+        ServerState::Running(_) | ServerState::Starting => {
+            return Next::NotYet(known.why_starting());
+        }
         ServerState::Stopped(seen)
         | ServerState::Orphaned(seen)
         | ServerState::Unanswered(seen) => {

@@ -312,15 +312,20 @@ fn copy(
     open: Option<&Intent>,
 ) -> Next<Step> {
     let (epoch, aside) = (target.epoch, known.notes.aside());
+    // A copy too may need more WAL before it opens, so it streams as a reader from its start.
+    let Some(link) = known.link(epoch, target.primary, ReplicaKind::Reader) else {
+        return Next::NotYet(unsettled());
+    };
     let step = |permit| match known.fetched == Some(epoch) {
-        true => Step::Swap(epoch, aside, permit),
+        true => Step::Swap(epoch, link, aside, permit),
         false => Step::Fetch(epoch, target.primary.clone(), permit),
     };
     Next::Take(permission.retrying(open).plan(step))
 }
 
-/// The next step for a server that is stopped, because its files are damaged.
-pub(super) fn replace_damaged(
+/// The next step for a server that does not answer, if its files are damaged or an operator has
+/// ordered a copy.
+pub(super) fn replace_unread(
     known: &Known,
     target: Target<'_>,
     open: Option<&Intent>,
@@ -329,10 +334,12 @@ pub(super) fn replace_damaged(
         RejoinDecision::Copy(permission) => copy(known, target, permission, open),
         RejoinDecision::Block(why) => Next::Blocked(why),
         RejoinDecision::Wait(why) => Next::NotYet(why),
-        RejoinDecision::SetAside
-        | RejoinDecision::AskToLeave
-        | RejoinDecision::Attach(_)
-        | RejoinDecision::Rewind(_) => Next::Wait(SOON),
+        RejoinDecision::AskToLeave => {
+            Next::step(StepKind::Role, Step::AskForCopy(CopyNeed::ToFollow))
+        }
+        RejoinDecision::SetAside | RejoinDecision::Attach(_) | RejoinDecision::Rewind(_) => {
+            Next::Wait(SOON)
+        }
     }
 }
 

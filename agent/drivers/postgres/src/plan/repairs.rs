@@ -3,7 +3,7 @@
 use tenure_core::Endpoint;
 use tenure_core::store::{Goal, Next, Planned, Repair, Repairs, StepKind, Upkeep};
 
-use super::rejoin::{Target, replace_damaged};
+use super::rejoin::{Target, replace_unread};
 use super::{Step, lacks_passfile, primary, slots, wanted};
 use crate::facts::jobs::Job;
 use crate::facts::snapshot::Values;
@@ -18,20 +18,23 @@ pub(crate) fn repairs(reading: &Reading, upkeep: Upkeep<'_>) -> Repairs<Step> {
     if !known.notes.is_managed() {
         return Vec::new().into();
     }
+    let is_ordered = matches!(upkeep.goal, Some(Goal::Replica { epoch, .. }) if known.notes.rebuild == Some(*epoch));
     let mut steps = match &reading.server {
         ServerState::Running(facts) => of_running(facts, known, upkeep.goal),
-        ServerState::Starting | ServerState::Stopped(_) if known.is_damaged() => {
-            Vec::from_iter(of_damaged(known, upkeep))
+        ServerState::Starting | ServerState::Stopped(_) if known.is_damaged() || is_ordered => {
+            Vec::from_iter(replace(known, upkeep))
         }
         ServerState::Stopped(_) => Vec::from_iter(start(known)),
         ServerState::Orphaned(_) => {
             let problem = "a process of the server has outlived the postmaster";
             vec![repair(problem, StepKind::Fence, Step::Stop)]
         }
-        ServerState::Starting | ServerState::Unanswered(_) => Vec::new(),
+        ServerState::Starting => Vec::from_iter(end_recovery(known)),
+        ServerState::Unanswered(_) => Vec::new(),
     };
     steps.extend(resume_pooler(known, upkeep.goal));
-    let is_copying = known.activity().is_some() || known.notes.needs_copy.is_some();
+    let is_copying =
+        known.activity().is_some() || known.notes.needs_copy.is_some() || known.fetched.is_some();
     Repairs {
         steps,
         closes_intent: upkeep.open_intent.is_some()
@@ -47,12 +50,26 @@ fn start(known: &Known) -> Option<Repair<Step>> {
         .then(|| repair("the server is not running", StepKind::Routine, Step::Start))
 }
 
-fn of_damaged(known: &Known, upkeep: Upkeep<'_>) -> Option<Repair<Step>> {
+fn end_recovery(known: &Known) -> Option<Repair<Step>> {
+    let is_due = known.is_slow_to_open && known.jobs.may_begin(Job::EndRecovery);
+    let timeline = known.notes.own_timeline.filter(|_| is_due)?;
+    let step = Step::EndRecovery(timeline);
+    Some(repair(
+        "the server is slow to open",
+        StepKind::Routine,
+        step,
+    ))
+}
+
+/// Replaces the data of a server that does not answer.
+fn replace(known: &Known, upkeep: Upkeep<'_>) -> Option<Repair<Step>> {
     let Some(Goal::Replica {
         epoch,
         primary,
         kind,
-    }) = upkeep.goal.filter(|_| known.activity().is_none())
+    }) = upkeep
+        .goal
+        .filter(|_| known.activity().is_none() && !known.jobs.is_replacing())
     else {
         return None;
     };
@@ -61,10 +78,14 @@ fn of_damaged(known: &Known, upkeep: Upkeep<'_>) -> Option<Repair<Step>> {
         primary,
         kind: *kind,
     };
-    let Next::Take(planned) = replace_damaged(known, target, upkeep.open_intent) else {
+    let Next::Take(planned) = replace_unread(known, target, upkeep.open_intent) else {
         return None;
     };
-    Some(Repair::new("a rewind or a copy has failed", planned))
+    let problem = match known.is_damaged() {
+        true => "a rewind or a copy has failed",
+        false => "an operator has ordered a copy",
+    };
+    Some(Repair::new(problem, planned))
 }
 
 /// This counts as a fence, which is taken in maintenance too, because it lets no write into the

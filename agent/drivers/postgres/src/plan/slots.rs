@@ -22,6 +22,11 @@ fn orders_for(own: &Snapshot, name: &str, target: Option<Lsn>) -> Vec<SlotOrder>
     match own.status.slot(name) {
         None => vec![create],
         Some(slot) if slot.is_active || slot.is_logical => Vec::new(),
+        // A former primary's slot still has the last feedback of its user. The server would pass
+        // that on, and its primary would keep all dead rows from then on.
+        Some(slot) if slot.keeps_rows && own.status.in_recovery => {
+            vec![SlotOrder::Drop(name.to_owned()), create]
+        }
         Some(Slot {
             keeps_from: None, ..
         }) => vec![SlotOrder::Drop(name.to_owned()), create],
@@ -91,7 +96,7 @@ pub(super) fn of_primary(facts: &Facts, known: &Known, retention: &Retention) ->
     }
     if own.server.archives {
         let target = retention.unarchived.unwrap_or(own.wal.replayed);
-        let target = Some(target).filter(|_| unarchived_before_fork(facts).is_none());
+        let target = unarchived_before_fork(facts).is_none().then_some(target);
         orders.extend(orders_for(own, ARCHIVE_SLOT, target));
     }
     orders

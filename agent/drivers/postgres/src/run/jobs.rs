@@ -106,6 +106,23 @@ async fn start(
     Ok(JobOutput::Done)
 }
 
+/// `noted` ends once a later agent would know that it must start the server.
+async fn end_recovery(
+    host: Host,
+    timeline: u32,
+    noted: impl Future<Output = Result<(), StoreError>>,
+    access: WriteAccess,
+) -> Result<(), StoreError> {
+    if host.ask(Task::WatchStart(timeline), &access).await? == Answer::Stuck {
+        tracing::info!(
+            "the server cannot open as a standby, so the agent ends its recovery in single-user mode"
+        );
+        noted.await?;
+        host.ask(Task::EndRecovery, &access).await?;
+    }
+    Ok(())
+}
+
 impl Postgres {
     /// Begins the job of a step. The memory counts it as running already, so nothing here may wait.
     pub(super) fn begin_job(&mut self, step: &Step, facts: Option<&Facts>, access: &WriteAccess) {
@@ -145,6 +162,9 @@ impl Postgres {
                     StartAfter::Crash
                 };
                 Box::pin(start(settings, host, after, access))
+            }
+            Step::EndRecovery(timeline) => {
+                done(end_recovery(host, *timeline, self.journal.flush(), access))
             }
             Step::Checkpoint => done(send_alone(own, sql::checkpoint(), access)),
             Step::CheckpointPrimary(primary) => {
@@ -212,9 +232,12 @@ impl Postgres {
                 mib_per_second,
             });
         }
-        let Step::Swap(_, aside, _) = step else {
+        let Step::Swap(_, link, aside, _) = step else {
             return None;
         };
-        Some(Task::Swap(*aside))
+        Some(Task::Swap {
+            aside: *aside,
+            settings: plan::settings_of(&self.settings, link),
+        })
     }
 }

@@ -164,6 +164,7 @@ impl Postgres {
             Step::ReserveSlot(primary) => self.reserve_slot(primary, access).await?,
             Step::AskForCopy(_) => {}
             Step::Start
+            | Step::EndRecovery(_)
             | Step::Checkpoint
             | Step::ResumePooler(_)
             | Step::SaveTail(_)
@@ -234,6 +235,7 @@ impl Postgres {
             Step::Slots(orders) => orders.iter().map(slot_statement).collect(),
             Step::Stop
             | Step::Start
+            | Step::EndRecovery(_)
             | Step::WritePassfile
             | Step::Checkpoint
             | Step::PausePooler(_)
@@ -298,7 +300,7 @@ impl Postgres {
         let answer = self.host().ask(Task::Stop(orderly), access).await?;
         match answer {
             Answer::Stopped(stopped) if self.exit.is_gone_soon().await => Ok(stopped),
-            Answer::Stopped(_) | Answer::Done | Answer::LeftStopped => Err(StoreError::Stalled {
+            Answer::Stopped(_) | Answer::Done | Answer::LeftStopped | Answer::Stuck => Err(StoreError::Stalled {
                 what: "a process of the server still runs, but was not found in its data directory. Check that this \
                        directory has the user and the group of the server"
                     .to_owned(),

@@ -65,7 +65,7 @@ impl Inspected {
     pub(super) async fn read(connector: &Connector) -> Result<Self, Error> {
         let mut connection = connector.open(Session::Other).await?;
         Ok(Self {
-            own: connection.snapshot(Depth::Usual).await?,
+            own: connection.snapshot(Depth::Whole).await?,
             details: connection.ask(&sql::inspection()).await?,
         })
     }
@@ -113,6 +113,16 @@ impl Inspected {
     pub(super) fn lacks(&self, settings: &Settings) -> Vec<InspectionFinding> {
         let (details, user) = (&self.details, &settings.login.username);
         let mut lacks = obstacles(&self.own);
+        let files = self.own.files.as_ref();
+        let problem = files.and_then(|files| files.problem(&self.own.server.limits));
+        // A standby may well have more than its primary, and only its agent knows both.
+        let is_certain =
+            !self.own.status.in_recovery || files.is_some_and(|files| files.are_ignored);
+        lacks.extend(
+            problem
+                .filter(|_| is_certain)
+                .map(InspectionFinding::critical),
+        );
         if !details.admits_standbys {
             lacks.push(InspectionFinding::critical(format!(
                 "no standby could follow this server. Add `host replication {user} NETWORK scram-sha-256` to \
