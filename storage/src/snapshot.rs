@@ -88,6 +88,13 @@ pub enum SnapshotData {
 }
 
 impl SnapshotData {
+    /// Lets checkpoints go on until [`Self::chunks`] is called, which fails if one has been made.
+    pub fn unfreeze(&mut self) {
+        if let Self::Image(snapshot) = self {
+            snapshot.pin = None;
+        }
+    }
+
     /// The chunks to send, to be read once and in order. The image does not change while the stream
     /// exists: checkpoints wait, and later changes stay in memory. Drop the stream to give up.
     ///

@@ -14,8 +14,8 @@ use super::fixture::{Fixture, a_world, add_node, copy_directory, data, entry, en
 fn child() -> ImageProbe {
     let own = std::env::current_exe().expect("this program");
     let built = own
-        .parent()
-        .and_then(Path::parent)
+        .ancestors()
+        .find(|above| above.join("examples").is_dir())
         .expect("the directory of the build");
     let program = built.join("examples").join("probe");
     assert!(

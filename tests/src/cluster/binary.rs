@@ -113,14 +113,14 @@ fn is_about_a_package(name: &str) -> bool {
     .any(|prefix| name.starts_with(prefix))
 }
 
-/// The build's profile directory, such as `target/debug`. A test binary lies one level lower, in
-/// `deps`.
+/// The build's profile directory, such as `target/debug`. A test binary lies below that, in
+/// `build/PACKAGE/HASH/out`.
 fn profile_directory() -> Result<PathBuf, String> {
     let own =
         std::env::current_exe().map_err(|error| format!("this program's own path: {error}"))?;
     let directory = own.parent().unwrap_or(Path::new("."));
     let directory = match directory.file_name() {
-        Some(name) if name == "deps" => directory.parent().unwrap_or(directory),
+        Some(name) if name == "out" => directory.ancestors().nth(4).unwrap_or(directory),
         Some(_) | None => directory,
     };
     Ok(directory.to_path_buf())
