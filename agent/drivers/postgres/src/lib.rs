@@ -91,6 +91,8 @@ struct Postgres {
     primary_watch: Option<PrimaryWatch>,
     upkeep: Every,
     supervisor: Supervisor,
+    /// A clone of the one that the supervisor's probe uses.
+    writer: run::probe::MessageWriter,
     exit: ExitProof,
     jobs: BTreeMap<Job, LongStep<(), JobOutput>>,
     job_ended: Arc<Notify>,
@@ -102,13 +104,14 @@ fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsErro
     let (notes, connector) = (journal.notes().clone(), Connector::new(&settings));
     let exit = ExitProof::new(connector.clone());
     exit.watch(notes.postmaster.as_ref(), false);
+    let writer = run::probe::MessageWriter::new(connector.clone());
     let mut supervisor = Supervisor::new(
         &settings.instance,
         connector.endpoint.clone(),
         settings.common.process.clone(),
         TIME_LIMIT,
         exit.clone(),
-        run::probe::MessageWriter(connector.clone()),
+        writer.clone(),
     );
     supervisor.managed = notes.is_managed();
     let (run, presence) = (notes.reported_run, supervisor.presence());
@@ -124,6 +127,7 @@ fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsErro
         primary_watch: None,
         upkeep: Every::default(),
         supervisor,
+        writer,
         exit,
         jobs: BTreeMap::new(),
         job_ended: Arc::default(),
@@ -195,7 +199,11 @@ impl Store for Postgres {
     }
 
     fn report(&mut self, reading: Reading) -> Observation {
-        let seen = self.remember(|memory, now| memory.report(&reading, now));
+        let mut seen = self.remember(|memory, now| memory.report(&reading, now));
+        // The leader would otherwise take the WAL of older sessions as a sign of life.
+        if seen.stalled > tenure_core::Millis(0) && self.writer.is_refused() {
+            seen.facts.unfit = Some(tenure_core::Unfit::Writes);
+        }
         let postmaster = self.memory.notes().postmaster.as_ref();
         if reading.facts().is_some() {
             self.supervisor.position = seen.position.clone();

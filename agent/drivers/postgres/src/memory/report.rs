@@ -55,10 +55,15 @@ impl Memory {
     }
 
     fn of_starting(&self) -> Observation {
+        let note = Note::truncated(&self.known.why_starting());
         Observation {
             presence: Presence::Running,
             health: Health::Starting,
-            note: Note::truncated(&self.known.why_starting()),
+            facts: InstanceFacts {
+                warning: self.known.is_slow_to_open.then(|| note.clone()),
+                ..InstanceFacts::default()
+            },
+            note,
             ..Observation::nothing()
         }
     }
@@ -88,7 +93,7 @@ impl Memory {
             (None, _) if known.is_left_stopped => {
                 "the server was shut down, so the agent leaves it stopped. Start it when you are done".to_owned()
             }
-            (None, Some(failure)) => format!("the server is not running, and its start has failed ({failure})"),
+            (None, Some(failure)) => format!("the server is not running, and its start has failed ({failure}). If its data are damaged, docs/guides/postgres.md says how it gets a copy"),
             (None, None) => return None,
         };
         Some(why)

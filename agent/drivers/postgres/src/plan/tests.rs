@@ -86,9 +86,9 @@ fn a_returning_instance_loses_only_what_is_covered_or_kept() {
         ("its primary is not promoted yet", |script| script.fence(1), 3, follow(2, 2, Member),
             "; not yet: n2:1 is not a primary"),
         ("a reader has lost its slot", leave_node_2_behind, 2, follow(1, 1, Reader),
-            "ReserveSlot Fetch Swap Start Attach"),
+            "ReserveSlot Fetch Swap Start"),
         ("two standbys were promoted in turn", fail_over_twice, 2, follow(3, 3, Reader),
-            "Start Fetch Swap Start Attach"),
+            "Start Fetch Swap Start"),
     ];
     check(rows);
 }
@@ -101,7 +101,7 @@ fn an_empty_server_is_copied_once_it_has_left_the_members() {
     assert!(as_member.starts_with("AskForCopy; not yet"), "{as_member}");
     assert_eq!(
         script.pursue(2, &follow(1, 1, Reader)),
-        "WritePassfile ReserveSlot Fetch Swap Start Attach"
+        "WritePassfile ReserveSlot Fetch Swap Start"
     );
 }
 

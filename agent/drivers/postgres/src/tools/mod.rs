@@ -126,7 +126,7 @@ impl OperatorTools for Tools {
         epoch: Epoch,
         _acks: u32,
     ) -> DriverFuture<'a, bool> {
-        Box::pin(MessageWriter(self.connector.to(at)).write_once(epoch))
+        Box::pin(MessageWriter::new(self.connector.to(at)).write_once(epoch))
     }
 
     fn prepare<'a>(
