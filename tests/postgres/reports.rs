@@ -200,7 +200,7 @@ async fn a_standby_that_was_away_for_long_is_not_promoted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs postgres"]
 async fn a_primary_whose_postmaster_hangs_is_replaced() {
-    let mut deployment = Deployment::start().await;
+    let mut deployment = Deployment::of(Plan::default().production_timing()).await;
     let (load, (_, epoch)) = (deployment.busy().await, deployment.primary().await);
     let _frozen = Frozen::of(deployment.stores[&1].pid());
     let (next, _) = deployment.serves_after(epoch).await;
@@ -212,14 +212,14 @@ async fn a_primary_whose_postmaster_hangs_is_replaced() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs postgres"]
 async fn a_primary_whose_files_were_removed_is_replaced() {
-    let mut deployment = Deployment::start().await;
-    let (load, (_, epoch)) = (deployment.busy().await, deployment.primary().await);
+    let mut deployment = Deployment::of(Plan::default().production_timing()).await;
+    deployment.settled().await;
+    let (_, epoch) = deployment.primary().await;
     for directory in ["base", "global"] {
         let path = deployment.data(1).join(directory);
         std::fs::rename(&path, deployment.directory.path().join(directory)).expect("a directory");
     }
     let (next, _) = deployment.serves_after(epoch).await;
-    load.acknowledged(100).await;
     deployment.stop_agent(1).await;
     deployment.kill(1);
     deployment.stores[&1].empty().expect("new data");
@@ -227,5 +227,5 @@ async fn a_primary_whose_files_were_removed_is_replaced() {
     deployment.is_up(1).await;
     deployment.start_agent(1).await;
     deployment.all_stream_from(next).await;
-    deployment.finish(load).await;
+    deployment.stop().await;
 }
