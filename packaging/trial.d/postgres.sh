@@ -89,6 +89,23 @@ power_cut() {
     on 1 'tenure status; tenure receipts && tenure service review'
 }
 
+# The old primary opens as a standby only after the helper has ended its recovery in single-user mode.
+crash_in_batch() {
+    local old
+    await may_fail_over
+    old=$(primary)
+    start_writer "$old"
+    query "$old" "CREATE TABLE batch (n int); BEGIN; $(printf 'SAVEPOINT one; INSERT INTO batch VALUES (1); %.0s' {1..100})
+        CHECKPOINT;
+        \\! kill -KILL \$(head -n 1 /var/lib/postgresql/15/main/postmaster.pid)" || true
+    await is_replaced "$old"
+    await postgres_follows "$old" "$(primary)"
+    await is_settled
+    stop_writer
+    report 'a crash in a batch' "$(on "$old" 'journalctl -u tenure-agent | grep -c single-user') recovery ended, $counts" '^1 .* 0 lost'
+    on 1 'tenure receipts && tenure service review'
+}
+
 # A copy of all data leaves the former directory beside the new one.
 kept_data() { on "$1" 'test -e /var/lib/postgresql/15/main.tenure-old' && echo 'by a copy' || echo 'by a rewind'; }
 

@@ -220,12 +220,9 @@ async fn a_primary_whose_files_were_removed_is_replaced() {
         std::fs::rename(&path, deployment.directory.path().join(directory)).expect("a directory");
     }
     let (next, _) = deployment.serves_after(epoch).await;
-    deployment.stop_agent(1).await;
     deployment.kill(1);
     deployment.stores[&1].empty().expect("new data");
     deployment.start_store(1);
-    deployment.is_up(1).await;
-    deployment.start_agent(1).await;
     deployment.all_stream_from(next).await;
     deployment.stop().await;
 }

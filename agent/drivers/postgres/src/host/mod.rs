@@ -116,6 +116,19 @@ impl Control {
     }
 }
 
+/// Checks that a server has run in this directory. Any other one is the operator's, whose `initdb`
+/// or restore may still be at work in it, and would fail at a `standby.signal`.
+fn check_has_run(datadir: &Path) -> Result<(), StoreError> {
+    match datadir.join("postmaster.opts").exists() {
+        true => Ok(()),
+        false => Err(StoreError::file(
+            "no server has run yet in",
+            datadir,
+            "start it yourself once its files are complete",
+        )),
+    }
+}
+
 /// Makes the server in this directory start as a standby.
 fn make_standby(datadir: &Path) -> Result<(), StoreError> {
     let signal = datadir.join("standby.signal");
@@ -169,7 +182,8 @@ impl Layout {
             Task::Stop(orderly) => {
                 let stopped = processes::stop(datadir, orderly, access)?;
                 // The fence holds on a full disk too, because the next start needs this file.
-                let _checked_at_the_start = make_standby(datadir);
+                let _checked_at_the_start =
+                    check_has_run(datadir).and_then(|()| make_standby(datadir));
                 return Ok(Answer::Stopped(stopped));
             }
             Task::Start(after) => {
@@ -182,14 +196,7 @@ impl Layout {
                 if is_shut_down && after == StartAfter::Crash {
                     return Ok(Answer::LeftStopped);
                 }
-                // `initdb` and `pg_basebackup` refuse a directory that is not empty.
-                if state.is_none() {
-                    return Err(StoreError::file(
-                        "there is no database in",
-                        datadir,
-                        "pg_control cannot be read",
-                    ));
-                }
+                check_has_run(datadir)?;
                 make_standby(datadir)?;
                 replace::set_starts(datadir, replace::Starts::Allowed)?;
             }
