@@ -119,7 +119,10 @@ impl Postgres {
     /// The files cannot be written.
     pub fn empty(&self) -> Result<(), Error> {
         let data = self.files.data();
-        std::fs::remove_dir_all(&data).map_err(Error::file("remove", &data))?;
+        // A disk goes all at once. The agent could write into a directory that is half removed.
+        let gone = data.with_extension("gone");
+        std::fs::rename(&data, &gone).map_err(Error::file("rename", &data))?;
+        std::fs::remove_dir_all(&gone).map_err(Error::file("remove", &gone))?;
         initialize(self.version, &data)?;
         self.configure()
     }
