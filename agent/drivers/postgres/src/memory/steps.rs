@@ -106,8 +106,8 @@ impl Memory {
         }
     }
 
-    /// After a rewind or a copy, a server may need more WAL of that primary before it opens, and its
-    /// agent cannot point it elsewhere before it has opened.
+    /// After a rewind or a copy, a server may need more WAL of that primary before it opens, and
+    /// its agent cannot point it elsewhere before it has opened.
     fn see_epoch(&mut self, present: Epoch) {
         let notes = &mut self.known.notes;
         let has_waited_in_vain = matches!(notes.replacement, Some(Replacement::Written { epoch, starts: 1.. }) if epoch != present);
