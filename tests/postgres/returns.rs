@@ -3,7 +3,7 @@
 use std::os::unix::fs::MetadataExt as _;
 
 use tenure_client::{FailoverOptions, ReseedOptions};
-use tenure_core::{Cause, Receipt, Rejoin};
+use tenure_core::{Cause, Health, Receipt, Rejoin};
 use testkit::postgres::link;
 
 use super::deployment::{ALL, Deployment, Load, Plan};
@@ -91,6 +91,11 @@ async fn an_old_primary_is_copied_if_its_rewind_fails() {
     assert_ne!(deployment.directory_id(1), directory, "it is a copy");
     let records = deployment.saved_records(1, said.tail.as_str(), &transaction);
     assert!(records.await.contains("COMMIT"));
+    let is_healthy =
+        async || (deployment.instance(1).await.report.health == Health::Healthy).then_some(());
+    deployment
+        .until("no word of the failed rewind", is_healthy)
+        .await;
     assert_eq!(deployment.ask(1, OWN_ROWS).await, "0");
     deployment.switchover_when_possible(Some(1)).await;
     load.acknowledged(100).await;

@@ -301,6 +301,7 @@ struct ListedEnd {
 #[derive(Deserialize)]
 struct ListedRetention {
     oldest: String,
+    timelines: std::collections::BTreeSet<u32>,
     unarchived: Option<String>,
     archiver_fails_at: Option<String>,
     checkpoint: Lsn,
@@ -485,6 +486,7 @@ impl Connection {
         };
         Ok(Retention {
             oldest: start(&listed.oldest)?,
+            timelines: listed.timelines,
             unarchived: listed.unarchived.as_deref().map(start).transpose()?,
             archiver_fails_at: listed.archiver_fails_at,
             checkpoint: listed.checkpoint,

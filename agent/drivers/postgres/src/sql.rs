@@ -198,6 +198,8 @@ pub(crate) fn history(timeline: u32) -> Query {
 pub(crate) fn retention() -> Query {
     let text = "SELECT json_build_object(
         'oldest', (SELECT min(substr(name, 9)) FROM pg_ls_dir('pg_wal') name WHERE name ~ '^[0-9A-F]{24}$'),
+        'timelines', (SELECT json_agg(DISTINCT ('x' || left(name, 8))::bit(32)::bigint)
+            FROM pg_ls_dir('pg_wal') name WHERE name ~ '^[0-9A-F]{24}$'),
         'unarchived', (SELECT min(substr(name, 9, 16)) FROM pg_ls_dir('pg_wal/archive_status') name
             WHERE name ~ '^[0-9A-F]{24}[.]ready$'),
         'archiver_fails_at', (SELECT last_failed_wal FROM pg_stat_archiver

@@ -8,6 +8,8 @@
 //! thus stands before the line of the fork, and is in the new file from its first moment, whoever
 //! reads or archives it.
 
+use std::collections::BTreeSet;
+
 use tenure_core::{Ancestor, Digest, Epoch, HistoryId, Position};
 
 use super::wal::{Lsn, SegmentRange, SegmentSize};
@@ -166,6 +168,17 @@ impl History {
         }
     }
 
+    /// Whether a server with segments of the timelines `present` can send a standby the WAL from
+    /// `place` on.
+    ///
+    /// It reads the end of each timeline from the first segment of the next. A standby that was
+    /// promoted just after it had turned to a timeline has never received that segment.
+    pub(crate) fn can_send_from(&self, place: Lsn, present: &BTreeSet<u32>) -> bool {
+        let later = self.timelines().rev();
+        let mut later = later.take_while(|timeline| timeline.begins > place);
+        later.all(|timeline| present.contains(&timeline.number))
+    }
+
     /// The files that have this history's WAL, from the segment numbered `first` to just before
     /// `end`. The segment of a fork belongs to the later timeline, which has a copy of its
     /// beginning.
@@ -275,5 +288,16 @@ pub(crate) mod tests {
         };
         let found = history(&forks).segments(size, 3, 7);
         assert_eq!(found, [range(1, 3, 5), range(3, 5, 7)]);
+    }
+
+    #[test]
+    fn the_end_of_a_timeline_cannot_be_sent_without_a_segment_of_the_next() {
+        let history = History::parse("1", 3, "1\t0/500\tnone\n2\t0/500\tnone\n").unwrap();
+        let can_send = |place, present: &[u32]| {
+            history.can_send_from(Lsn(place), &present.iter().copied().collect())
+        };
+        assert!(can_send(0x400, &[1, 2, 3]));
+        assert!(!can_send(0x400, &[1, 3]));
+        assert!(can_send(0x500, &[1, 3]));
     }
 }

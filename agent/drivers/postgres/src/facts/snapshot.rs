@@ -1,6 +1,6 @@
 //! What a server says of itself. The queries in `sql.rs` return these types as JSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -251,6 +251,8 @@ impl WalEnd {
 pub(crate) struct Retention {
     /// Where the oldest segment in `pg_wal` begins.
     pub(crate) oldest: Lsn,
+    /// The timelines of which `pg_wal` has a segment.
+    pub(crate) timelines: BTreeSet<u32>,
     /// Where the oldest segment begins that waits for the archiver.
     pub(crate) unarchived: Option<Lsn>,
     /// The file at which the archiver's latest attempt has failed.

@@ -353,6 +353,9 @@ impl Memory {
             (Goal::Replica { .. }, _) => {
                 (self.known.notes.rejoin, self.blocked) = (Default::default(), None);
                 self.known.notes.needs_copy = None;
+                // A copy may have done what these jobs have failed at.
+                self.known.jobs.end_pause(Job::SaveTail);
+                self.known.jobs.end_pause(Job::Rewind);
             }
         }
     }

@@ -358,6 +358,7 @@ impl Server {
             files: None,
             retention: Some(Retention {
                 oldest: lsn(self.oldest),
+                timelines: timeline.path().map(|timeline| timeline.number()).collect(),
                 unarchived: None,
                 archiver_fails_at: None,
                 checkpoint: lsn(self.checkpoint.at),

@@ -225,7 +225,13 @@ fn is_misled(own: &Snapshot, primary: &Snapshot) -> bool {
 
 fn has_wal_from(server: &Snapshot, place: Lsn) -> bool {
     let retention = server.retention.as_ref();
-    retention.is_some_and(|retention| retention.oldest <= place)
+    retention.is_some_and(|retention| {
+        retention.oldest <= place
+            && server
+                .wal
+                .history
+                .can_send_from(place, &retention.timelines)
+    })
 }
 
 fn covered(own: &Snapshot, primary: &Snapshot) -> Finding {
