@@ -248,13 +248,24 @@ impl<'a> Heard<'a> {
         (!is_reported).then_some(Problem::DataReplaced { node, tail })
     }
 
+    /// Whether an instance with this health is a finding by itself.
+    fn is_unwell(&self, health: Health) -> bool {
+        match health {
+            Health::Healthy => false,
+            Health::Degraded | Health::Failing => true,
+            // A replica or a storage node that is not ready shows as missing redundancy. Peers have
+            // no such finding, so one whose checks never pass twice in a row would go unnoticed.
+            Health::Starting | Health::Unknown => self.service.kind() == ServiceKind::Peers,
+        }
+    }
+
     fn of_instances(&self) -> impl Iterator<Item = Problem> {
         let problems = self.heard().flat_map(|(node, status)| {
             let report = &status.report;
-            let is_unwell = matches!(report.health, Health::Degraded | Health::Failing);
+            let is_unwell = self.is_unwell(report.health);
             let unwell = is_unwell.then(|| {
                 let (node, why) = (self.ctx.name_of(node), report.note.clone());
-                match status.has_process() {
+                match status.has_process() || report.health == Health::Unknown {
                     true => Problem::InstanceUnhealthy {
                         node,
                         health: report.health,

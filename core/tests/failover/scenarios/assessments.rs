@@ -127,6 +127,21 @@ fn peers_count_only_while_they_report_and_take_load() {
 }
 
 #[test]
+fn the_health_is_not_ok_while_a_peer_is_not_ready() {
+    let mut setup = Setup::of(305, 2, policy(Mode::STRICT));
+    setup.services.clear();
+    let mut world =
+        World::new(&setup.with("web", Policy::default_for(ServiceKind::Peers), &[1, 2]));
+    world.run(Millis(3_000));
+    for health in [Health::Starting, Health::Unknown] {
+        world.store_mut(1).health = health;
+        comes_to_say(&mut world, "WARNING instance_unhealthy");
+        world.store_mut(1).health = Health::Healthy;
+        world.run_until(Millis(5_000), |world| world.health().is_empty());
+    }
+}
+
+#[test]
 fn one_witness_does_not_prove_that_a_primary_fails() {
     let mut world = world(320);
     world.kill_agent(1);
