@@ -5,7 +5,7 @@ use std::{
     io::{BufRead, BufReader},
     process::{Child, Command, Stdio},
     sync::mpsc::{Receiver, channel},
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 /// How long anything may take on a busy machine.
@@ -86,9 +86,19 @@ impl Demo {
             .collect()
     }
 
-    fn is_gone(&self) -> bool {
-        let mut files = std::fs::read_dir(self.temporary.path()).expect("a directory");
-        self.processes().is_empty() && files.next().is_none()
+    /// When a file was last made or removed directly in the demo's `TMPDIR`.
+    fn temporary_changed_at(&self) -> SystemTime {
+        let metadata = self.temporary.path().metadata().expect("a directory");
+        metadata.modified().expect("Linux")
+    }
+
+    /// The ids of the demo's processes, and the names of its files.
+    fn remains(&self) -> Vec<String> {
+        let files = std::fs::read_dir(self.temporary.path()).expect("a directory");
+        let names = files
+            .flatten()
+            .map(|file| file.path().display().to_string());
+        self.processes().into_iter().chain(names).collect()
     }
 
     fn end_by(&mut self, signal: Signal) -> Option<i32> {
@@ -116,7 +126,14 @@ const READY: &str = "the web UI";
 /// Checks that the table has a row for each of these services, in which it has lost and regained a
 /// third of its redundancy.
 fn shows_the_loss_of_a_machine(demo: &mut Demo, services: &[&str]) {
-    demo.wait_for(&["Killing m1", READY]);
+    demo.wait_for(&["Killing m1"]);
+    let before = demo.temporary_changed_at();
+    demo.wait_for(&[READY]);
+    assert_eq!(
+        demo.temporary_changed_at(),
+        before,
+        "a process has made a file beside the demo's directory, which a kill could leave behind"
+    );
     let table = demo
         .said
         .iter()
@@ -165,7 +182,7 @@ fn can_be_played_with(demo: &mut Demo, database: &str) {
         .expect("a shell");
     assert!(ran.status.success(), "{script}: {ran:?}");
     assert_eq!(demo.end_by(Signal::INT), Some(0));
-    assert!(demo.is_gone(), "left: {:?}", demo.processes());
+    assert_eq!(demo.remains(), [""; 0]);
 }
 
 #[test]
@@ -197,8 +214,8 @@ fn a_killed_demo_leaves_nothing_even_if_a_process_is_frozen() {
     send(&demo.word_after("kill -9 "), Signal::STOP);
     assert_eq!(demo.end_by(Signal::KILL), None);
     let until = Instant::now() + BOUND;
-    while !demo.is_gone() {
-        assert!(Instant::now() < until, "left: {:?}", demo.processes());
+    while !demo.remains().is_empty() {
+        assert!(Instant::now() < until, "left: {:?}", demo.remains());
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -222,5 +239,5 @@ fn a_store_that_does_not_start_ends_the_demo_with_its_log() {
         "{message}"
     );
     assert_eq!(demo.child.wait().expect("it ends").code(), Some(3));
-    assert!(demo.is_gone(), "left: {:?}", demo.processes());
+    assert_eq!(demo.remains(), [""; 0]);
 }

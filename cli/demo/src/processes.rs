@@ -75,8 +75,11 @@ impl Processes {
         let mut command = Command::new(program);
         command
             .env_clear()
-            .envs(std::env::vars_os().filter(|(key, _)| key == "PATH" || key == "TMPDIR"))
+            .envs(std::env::vars_os().filter(|(key, _)| key == "PATH"))
             .env("HOME", &home)
+            // A killed MariaDB leaves its temporary tables behind, and the janitor removes only the
+            // demo's directory.
+            .env("TMPDIR", &home)
             .env("TENURE_DIR", &home)
             .current_dir(home)
             .stdin(Stdio::null())
