@@ -240,7 +240,7 @@ impl<F: Flaw> Model for Modelled<F> {
     }
 
     fn time_of(&self, _: &World, at: At, step: &Step) -> Millis {
-        match (step, self.cluster.server(at.node).replay_time) {
+        match (step, self.cluster.server(at.node).replay.takes) {
             (Step::AwaitPromotion, Millis(1..)) => Millis(20),
             _ => Self::STEP_TIME,
         }

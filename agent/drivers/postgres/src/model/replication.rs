@@ -28,9 +28,9 @@ impl Cluster {
             let store = world.store_at(self.at(node));
             (store.is_mute, store.is_broken) = (false, false);
             if std::mem::take(&mut store.needs_copy)
-                && let Some(stream) = self.server_mut(node).stream.take()
+                && let Some(stream) = self.server_mut(node).receiver.stream.take()
             {
-                let slots = &mut self.server_mut(stream.source).slots;
+                let slots = &mut self.server_mut(stream.source).kept.slots;
                 slots.insert(stream.slot, None);
             }
             if store.restarts != self.instances[&node].restarts {
@@ -56,7 +56,7 @@ impl Cluster {
         instance.restarts = store.restarts;
         let server = &mut instance.server;
         if store.log.is_empty() {
-            *server = Server::new(number, server.replay_time);
+            *server = Server::new(number, server.replay.takes);
         }
         if !server.is_damaged {
             server.start(number, &store.log, store.loads_until.max(now));
@@ -120,18 +120,18 @@ impl Cluster {
         let (store, now) = (self.store(world, node), world.now);
         let server = self.server_mut(node);
         server.replay(store, now);
-        server
-            .consistent_at
-            .take_if(|(index, record)| store.log[..server.replayed].get(*index) == Some(record));
+        server.replay.consistent_at.take_if(|(index, record)| {
+            store.log[..server.replay.reached].get(*index) == Some(record)
+        });
         if matches!(server.phase, Phase::Starting(opens) if now >= opens)
-            && server.consistent_at.is_none()
+            && server.replay.consistent_at.is_none()
         {
             server.phase = Phase::Open;
         }
-        if server.phase == Phase::Open && now >= server.checkpoint.next {
+        if server.phase == Phase::Open && now >= server.kept.checkpoint.next {
             server.make_checkpoint(&store.log, now);
         }
-        if server.replayed == store.log.len()
+        if server.replay.reached == store.log.len()
             && let Some(epoch) = server.promotion.take()
         {
             self.end_recovery(world, node, epoch);
@@ -147,19 +147,19 @@ impl Cluster {
         }
         let server = self.server_mut(node);
         server.timelines.branch(epoch, &world.store_at(at).log);
-        (server.has_signal, server.stream) = (false, None);
+        (server.has_signal, server.receiver.stream) = (false, None);
         self.count_acks(world, node);
     }
 
     fn streaming_from(&self, source: u64) -> impl Iterator<Item = (u64, &Stream)> {
         self.instances.iter().filter_map(move |(node, instance)| {
-            let stream = instance.server.stream.as_ref()?;
+            let stream = instance.server.receiver.stream.as_ref()?;
             (stream.source == source).then_some((*node, stream))
         })
     }
 
     fn counts(&self, stream: &Stream) -> bool {
-        let names = &self.server(stream.source).standby_names;
+        let names = &self.server(stream.source).quorum.names;
         names.contains(&stream.name)
     }
 
@@ -168,7 +168,7 @@ impl Cluster {
         let instance = &self.instances[&node];
         let (waits_for, promised) = (instance.server.waits_for(world.now), instance.promised_acks);
         let counts = |standby: &u64| {
-            let stream = self.server(*standby).stream.as_ref();
+            let stream = self.server(*standby).receiver.stream.as_ref();
             stream.is_some_and(|stream| stream.source == node && self.counts(stream))
         };
         let store = world.store_at(self.at(node));
@@ -183,7 +183,7 @@ impl Cluster {
     }
 
     fn is_intact(&self, world: &World, node: u64) -> bool {
-        let Some(stream) = &self.server(node).stream else {
+        let Some(stream) = &self.server(node).receiver.stream else {
             return false;
         };
         let source = self.server(stream.source);
@@ -196,16 +196,19 @@ impl Cluster {
 
     fn stream(&mut self, world: &mut World, node: u64) {
         if !self.is_intact(world, node) {
-            self.server_mut(node).stream = self.connect(world, node);
+            self.server_mut(node).receiver.stream = self.connect(world, node);
         }
-        let Some(stream) = &self.server(node).stream else {
+        let Some(stream) = &self.server(node).receiver.stream else {
             return world.store_at(self.at(node)).detach();
         };
         let (source, length) = (stream.source, self.store(world, node).log.len());
         let is_of_world = self.store(world, source).writable
-            && (self.counts(stream) || self.server(source).standby_count == 0);
+            && (self.counts(stream) || self.server(source).quorum.count == 0);
         let slot = stream.slot.clone();
-        self.server_mut(source).slots.insert(slot, Some(length));
+        self.server_mut(source)
+            .kept
+            .slots
+            .insert(slot, Some(length));
         let store = world.store_at(self.at(node));
         if is_of_world && store.follows != Some(NodeId(source)) {
             store.follow(NodeId(source));
@@ -214,7 +217,7 @@ impl Cluster {
             self.receive_all(world, node, source);
         }
         if !self.turns_to(world, node, source) {
-            self.server_mut(node).stream = None;
+            self.server_mut(node).receiver.stream = None;
             world.store_at(self.at(node)).detach();
         }
     }
@@ -244,7 +247,8 @@ impl Cluster {
     /// A standby streams from whichever server its settings name, also from another standby.
     fn connect(&mut self, world: &World, node: u64) -> Option<Stream> {
         let (store, server) = (self.store(world, node), self.server(node));
-        let is_due = world.now >= server.connects_at && server.replayed == store.log.len();
+        let is_due =
+            world.now >= server.receiver.connects_at && server.replay.reached == store.log.len();
         if !is_due || store.writable || !self.is_awake(world, node) {
             return None;
         }
@@ -262,12 +266,15 @@ impl Cluster {
         let is_accepted = may_log_in
             && self.reaches(world, node, source)
             && self.turns_to(world, node, source)
-            && matches!(self.server(source).slots.get(&stream.slot), Some(Some(_)))
-            && self.server(source).oldest <= store.log.len();
+            && matches!(
+                self.server(source).kept.slots.get(&stream.slot),
+                Some(Some(_))
+            )
+            && self.server(source).kept.oldest <= store.log.len();
         let server = self.server_mut(node);
-        server.has_asked = true;
+        server.receiver.has_asked = true;
         if !is_accepted {
-            server.connects_at = world.now.after(CONNECTS_EVERY);
+            server.receiver.connects_at = world.now.after(CONNECTS_EVERY);
         }
         is_accepted.then_some(stream)
     }

@@ -61,7 +61,7 @@ impl Script {
         (1..=3).for_each(|server| world.kill_server(server));
         let mut model: Modelled = Modelled::new(&world, 0);
         for instance in model.cluster.instances.values_mut() {
-            instance.server.replay_time = Millis(0);
+            instance.server.replay.takes = Millis(0);
         }
         let mut script = Self { world, model };
         script.pass(TICK);

@@ -148,33 +148,57 @@ pub(super) struct Server {
     about: Arc<snapshot::Server>,
     pub(super) timelines: Timelines,
     pub(super) settings: Values,
-    /// `synchronous_standby_names`, parsed.
-    pub(super) standby_names: Vec<String>,
-    pub(super) standby_count: u32,
-    /// Until then, commits wait for nobody.
-    pub(super) list_counts_from: Moment,
+    pub(super) quorum: Quorum,
     pub(super) has_signal: bool,
     pub(super) passfile: Option<String>,
+    pub(super) kept: KeptWal,
+    pub(super) receiver: WalReceiver,
+    pub(super) replay: Replay,
+    pub(super) promotion: Option<Epoch>,
+    /// Whether a rewind has begun and not ended.
+    pub(super) is_damaged: bool,
+}
+
+/// `synchronous_standby_names`, parsed.
+#[derive(Debug, Clone)]
+pub(super) struct Quorum {
+    pub(super) names: Vec<String>,
+    pub(super) count: u32,
+    /// Until then, commits wait for nobody.
+    pub(super) counts_from: Moment,
+}
+
+/// How far back `pg_wal` reaches, and what keeps it there.
+#[derive(Debug, Clone)]
+pub(super) struct KeptWal {
     /// From which index each slot keeps WAL. None if it was invalidated.
     pub(super) slots: BTreeMap<String, Option<usize>>,
-    /// The index of the oldest record in `pg_wal`.
+    /// The index of the oldest record.
     pub(super) oldest: usize,
     pub(super) checkpoint: Checkpoint,
+}
+
+/// How a standby gets WAL from its source.
+#[derive(Debug, Clone)]
+pub(super) struct WalReceiver {
     pub(super) stream: Option<Stream>,
     /// When the standby next tries to connect.
     pub(super) connects_at: Moment,
     /// Whether this process has asked a source for WAL.
     pub(super) has_asked: bool,
-    pub(super) replayed: usize,
+}
+
+/// How a standby applies the WAL that it has.
+#[derive(Debug, Clone)]
+pub(super) struct Replay {
+    /// The length of the log that has been replayed.
+    pub(super) reached: usize,
     /// How long the replay takes for all that has been received.
-    pub(super) replay_time: Millis,
+    pub(super) takes: Millis,
     /// The length up to which the replay is working, and when it will be there.
-    replaying: (usize, Moment),
-    pub(super) promotion: Option<Epoch>,
+    working: (usize, Moment),
     /// After a rewind: the index of the primary's last record, and that record.
     pub(super) consistent_at: Option<(usize, u64)>,
-    /// Whether a rewind has begun and not ended.
-    pub(super) is_damaged: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -206,45 +230,53 @@ impl Server {
                 target: first,
             },
             settings,
-            standby_names: Vec::new(),
-            standby_count: 0,
-            list_counts_from: Moment(0),
+            quorum: Quorum {
+                names: Vec::new(),
+                count: 0,
+                counts_from: Moment(0),
+            },
             has_signal: false,
             passfile: None,
-            slots: BTreeMap::new(),
-            oldest: 0,
-            checkpoint: Checkpoint {
-                at: 0,
-                timeline: 1,
-                next: Moment(0),
+            kept: KeptWal {
+                slots: BTreeMap::new(),
+                oldest: 0,
+                checkpoint: Checkpoint {
+                    at: 0,
+                    timeline: 1,
+                    next: Moment(0),
+                },
             },
-            stream: None,
-            connects_at: Moment(0),
-            has_asked: false,
-            replayed: 0,
-            replay_time,
-            replaying: (0, Moment(0)),
+            receiver: WalReceiver {
+                stream: None,
+                connects_at: Moment(0),
+                has_asked: false,
+            },
+            replay: Replay {
+                reached: 0,
+                takes: replay_time,
+                working: (0, Moment(0)),
+                consistent_at: None,
+            },
             promotion: None,
-            consistent_at: None,
             is_damaged: false,
         }
     }
 
     pub(super) fn stop(&mut self) {
-        (self.phase, self.stream, self.promotion) = (Phase::Stopped, None, None);
+        (self.phase, self.receiver.stream, self.promotion) = (Phase::Stopped, None, None);
     }
 
     /// Starts as a standby, which opens before it has replayed all of its WAL.
     pub(super) fn start(&mut self, process: u64, log: &[u64], opens: Moment) {
         self.stop();
         (self.phase, self.process) = (Phase::Starting(opens), process);
-        (self.has_signal, self.has_asked) = (true, false);
-        (self.connects_at, self.list_counts_from) = (Moment(0), Moment(0));
+        (self.has_signal, self.receiver.has_asked) = (true, false);
+        (self.receiver.connects_at, self.quorum.counts_from) = (Moment(0), Moment(0));
         self.about = about(&self.timelines.target.system);
-        self.checkpoint.at = self.checkpoint.at.min(log.len());
-        self.oldest = self.oldest.min(self.checkpoint.at);
-        self.replayed = self.checkpoint.at;
-        self.replaying = (log.len(), opens.after(self.replay_time));
+        self.kept.checkpoint.at = self.kept.checkpoint.at.min(log.len());
+        self.kept.oldest = self.kept.oldest.min(self.kept.checkpoint.at);
+        self.replay.reached = self.kept.checkpoint.at;
+        self.replay.working = (log.len(), opens.after(self.replay.takes));
         let (own, newest) = (self.timelines.of(log), self.timelines.newest());
         let can_turn = newest.continues(own, log.len());
         self.timelines.target = Rc::clone(if can_turn { newest } else { own });
@@ -254,51 +286,51 @@ impl Server {
     pub(super) fn configure(&mut self, values: &Values, now: Moment) {
         let conninfo = values.get(&Setting::PrimaryConninfo);
         if conninfo.is_some_and(|new| *new != self.settings[&Setting::PrimaryConninfo])
-            && let Some(stream) = &mut self.stream
+            && let Some(stream) = &mut self.receiver.stream
         {
-            stream.ends.get_or_insert(self.replaying.1.max(now));
+            stream.ends.get_or_insert(self.replay.working.1.max(now));
         }
         self.settings.extend(values.clone());
         let list = StandbyList::new(&self.settings[&Setting::SynchronousStandbyNames]);
-        if self.standby_count == 0 {
-            self.list_counts_from = now.after(CHECKPOINTER_HEARS_AFTER);
+        if self.quorum.count == 0 {
+            self.quorum.counts_from = now.after(CHECKPOINTER_HEARS_AFTER);
         }
-        self.standby_names = list.names().map(str::to_owned).collect();
-        (self.standby_count, self.connects_at) = (list.count(), now);
+        self.quorum.names = list.names().map(str::to_owned).collect();
+        (self.quorum.count, self.receiver.connects_at) = (list.count(), now);
     }
 
     /// For how many standbys a commit really waits.
     pub(super) fn waits_for(&self, now: Moment) -> u32 {
-        match now >= self.list_counts_from {
-            true => self.standby_count,
+        match now >= self.quorum.counts_from {
+            true => self.quorum.count,
             false => 0,
         }
     }
 
     pub(super) fn replay(&mut self, store: &Store, now: Moment) {
-        let (length, (until, done_at)) = (store.log.len(), self.replaying);
-        if store.writable || (now >= done_at && self.replay_time == Millis(0)) {
-            self.replayed = length;
+        let (length, (until, done_at)) = (store.log.len(), self.replay.working);
+        if store.writable || (now >= done_at && self.replay.takes == Millis(0)) {
+            self.replay.reached = length;
         } else if now >= done_at {
-            self.replayed = self.replayed.max(until);
-            if self.replayed < length {
-                self.replaying = (length, now.after(self.replay_time));
+            self.replay.reached = self.replay.reached.max(until);
+            if self.replay.reached < length {
+                self.replay.working = (length, now.after(self.replay.takes));
             }
         }
     }
 
     /// Also removes the WAL that neither the previous checkpoint nor a slot needs.
     pub(super) fn make_checkpoint(&mut self, log: &[u64], now: Moment) {
-        let mut needed = self.checkpoint.at;
-        for slot in self.slots.values_mut() {
-            slot.take_if(|from| *from + SLOTS_KEEP < self.replayed);
+        let mut needed = self.kept.checkpoint.at;
+        for slot in self.kept.slots.values_mut() {
+            slot.take_if(|from| *from + SLOTS_KEEP < self.replay.reached);
             needed = needed.min(slot.unwrap_or(needed));
         }
-        self.oldest = self.oldest.max(needed - needed % RECORDS_PER_SEGMENT);
-        self.list_counts_from = self.list_counts_from.min(now);
-        self.checkpoint = Checkpoint {
-            at: self.replayed,
-            timeline: self.timelines.of(&log[..self.replayed]).number(),
+        self.kept.oldest = self.kept.oldest.max(needed - needed % RECORDS_PER_SEGMENT);
+        self.quorum.counts_from = self.quorum.counts_from.min(now);
+        self.kept.checkpoint = Checkpoint {
+            at: self.replay.reached,
+            timeline: self.timelines.of(&log[..self.replay.reached]).number(),
             next: now.after(CHECKPOINT_EVERY),
         };
     }
@@ -307,7 +339,11 @@ impl Server {
     pub(super) fn snapshot(&self, store: &Store, senders: Vec<Sender>) -> Snapshot {
         let (timeline, end) = (self.timelines.of(&store.log), lsn(store.log.len()));
         let in_recovery = !store.writable;
-        let replayed = if in_recovery { lsn(self.replayed) } else { end };
+        let replayed = if in_recovery {
+            lsn(self.replay.reached)
+        } else {
+            end
+        };
         let slot = |(name, from): (&String, &Option<usize>)| Slot {
             name: name.clone(),
             is_logical: false,
@@ -318,7 +354,7 @@ impl Server {
             is_synced: false,
             is_temporary: false,
         };
-        let waits_for_wal = in_recovery && self.stream.is_none() && replayed == end;
+        let waits_for_wal = in_recovery && self.receiver.stream.is_none() && replayed == end;
         let status = Status {
             in_recovery,
             starts_fenced: self.has_signal,
@@ -328,10 +364,10 @@ impl Server {
             fsync: true,
             allows_alter_system: true,
             limits_slot_wal: true,
-            slots: self.slots.iter().map(slot).collect(),
+            slots: self.kept.slots.iter().map(slot).collect(),
             senders,
             replay_wait: waits_for_wal.then(|| "RecoveryRetrieveRetryInterval".to_owned()),
-            receiver: self.stream.as_ref().map(|_| Receiver {
+            receiver: self.receiver.stream.as_ref().map(|_| Receiver {
                 pid: 1,
                 is_streaming: true,
                 timeline: Some(timeline.number()),
@@ -345,24 +381,24 @@ impl Server {
             ..Status::default()
         };
         let announced = Some(self.timelines.newest())
-            .filter(|newest| self.stream.is_none() && newest.number() > timeline.number());
+            .filter(|newest| self.receiver.stream.is_none() && newest.number() > timeline.number());
         Snapshot {
             server: Arc::clone(&self.about),
             status,
             wal: WalEnd {
                 history: timeline.history.clone(),
                 announced: announced.map(|newest| newest.history.clone()),
-                received: (in_recovery && self.has_asked).then_some(end),
+                received: (in_recovery && self.receiver.has_asked).then_some(end),
                 replayed,
             },
             files: None,
             retention: Some(Retention {
-                oldest: lsn(self.oldest),
+                oldest: lsn(self.kept.oldest),
                 timelines: timeline.path().map(|timeline| timeline.number()).collect(),
                 unarchived: None,
                 archiver_fails_at: None,
-                checkpoint: lsn(self.checkpoint.at),
-                checkpoint_timeline: self.checkpoint.timeline,
+                checkpoint: lsn(self.kept.checkpoint.at),
+                checkpoint_timeline: self.kept.checkpoint.timeline,
             }),
         }
     }

@@ -70,12 +70,12 @@ impl Cluster {
                 server.configure(&plan::changes_for(facts, &settings, link), now);
                 self.check_shared(world, node, facts, &link.primary);
             }
-            Step::WakeReceiver => server.connects_at = now,
+            Step::WakeReceiver => server.receiver.connects_at = now,
             Step::StartFenced => server.has_signal = true,
-            Step::EndReceiver(_) => server.stream = None,
+            Step::EndReceiver(_) => server.receiver.stream = None,
             Step::EndSenders(pids) => {
                 for standby in pids {
-                    self.server_mut((*standby).into()).stream = None;
+                    self.server_mut((*standby).into()).receiver.stream = None;
                 }
             }
             Step::Promote(epoch) => server.promotion = Some(*epoch),
@@ -128,15 +128,15 @@ impl Cluster {
         for order in orders {
             match order {
                 SlotOrder::Create(name) => {
-                    let from = Some(server.checkpoint.at);
-                    server.slots.entry(name.clone()).or_insert(from);
+                    let from = Some(server.kept.checkpoint.at);
+                    server.kept.slots.entry(name.clone()).or_insert(from);
                 }
                 SlotOrder::Advance(name, to) if is_unused(name) => {
-                    if let Some(Some(from)) = server.slots.get_mut(name) {
+                    if let Some(Some(from)) = server.kept.slots.get_mut(name) {
                         *from = length(*to).max(*from);
                     }
                 }
-                SlotOrder::Drop(name) if is_unused(name) => drop(server.slots.remove(name)),
+                SlotOrder::Drop(name) if is_unused(name) => drop(server.kept.slots.remove(name)),
                 SlotOrder::Advance(..) | SlotOrder::Drop(_) => {}
             }
         }
@@ -275,7 +275,7 @@ impl Cluster {
     ) -> Result<JobOutput, &'static str> {
         let (server, from) = (self.server(node), length(tail.from));
         let saved = self.store(world, node).log.get(from..length(tail.to));
-        let saved = saved.filter(|_| server.phase == Phase::Open && server.oldest <= from);
+        let saved = saved.filter(|_| server.phase == Phase::Open && server.kept.oldest <= from);
         let saved = saved.ok_or("its WAL cannot be read")?;
         self.instance(node).saved.extend(saved);
         Ok(JobOutput::Saved(SavedWrites {
@@ -301,7 +301,7 @@ impl Cluster {
             ));
         }
         let last = theirs.log.last().map(|last| (theirs.log.len() - 1, *last));
-        let (timelines, oldest) = (source.timelines.clone(), source.oldest);
+        let (timelines, oldest) = (source.timelines.clone(), source.kept.oldest);
         let settings = plan::settings_of(&self.instances[&node].settings(), link);
         self.replace_files(world.now, node, timelines, &settings);
         // `pg_rewind` also copies the primary's `pg_wal`. The rest must come from that primary.
@@ -309,7 +309,7 @@ impl Cluster {
         let kept = if has_wal { theirs.log.len() - 1 } else { fork };
         let log = theirs.log[..kept].to_vec();
         let server = self.server_mut(node);
-        (server.consistent_at, server.checkpoint.at) = (last, fork);
+        (server.replay.consistent_at, server.kept.checkpoint.at) = (last, fork);
         world.store_at(self.at(node)).log = log;
         Ok(())
     }
@@ -322,7 +322,7 @@ impl Cluster {
         self.stop(world, node);
         self.replace_files(world.now, node, timelines, &settings);
         let server = self.server_mut(node);
-        (server.oldest, server.checkpoint.at) = (log.len(), log.len());
+        (server.kept.oldest, server.kept.checkpoint.at) = (log.len(), log.len());
         let store = world.store_at(self.at(node));
         store.wipe();
         store.log = log;
@@ -332,8 +332,8 @@ impl Cluster {
         let passfile = self.instances[&node].settings().passfile_digest();
         let server = self.server_mut(node);
         (server.timelines, server.passfile) = (timelines, Some(passfile));
-        (server.is_damaged, server.consistent_at) = (false, None);
-        server.slots.clear();
+        (server.is_damaged, server.replay.consistent_at) = (false, None);
+        server.kept.slots.clear();
         server.configure(settings, now);
     }
 }
