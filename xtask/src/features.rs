@@ -97,9 +97,11 @@ fn write_project(project: &Path, published: &Published, features: &[String]) -> 
         published.name,
         root().join(&published.directory),
     );
+    // Without a use of the crate, cargo warns of an unused dependency.
+    let source = format!("pub use {};\n", published.name.replace('-', "_"));
     let write = || {
         fs::write(project.join("Cargo.toml"), manifest)?;
-        fs::write(project.join("lib.rs"), "")?;
+        fs::write(project.join("lib.rs"), source)?;
         // With the workspace's lock file, a new release of a dependency cannot fail this check.
         fs::copy(root().join("Cargo.lock"), project.join("Cargo.lock")).map(drop)
     };
