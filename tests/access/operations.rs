@@ -92,7 +92,7 @@ async fn a_running_redis_is_checked_and_adopted_and_its_writer_notices_nothing()
     );
     says(
         exits(&mut deployment, 1, 3, "tenure adopt --port 6390").await,
-        "MariaDB or MySQL that listens at",
+        "MySQL or PostgreSQL that listens at",
     );
     says(
         exits(&mut deployment, 2, 0, "tenure check").await,
