@@ -4,6 +4,7 @@
 mod archive;
 mod clients;
 mod deployment;
+mod forks;
 mod members;
 mod modes;
 mod patroni;

@@ -12,7 +12,8 @@
 //! * So a server is promoted at most once in an epoch, and each epoch has one timeline. **A
 //!   position is that timeline and an LSN** (`facts/history.rs`). A standby counts the WAL that it
 //!   has received, because it has acknowledged it, and replays it before it takes writes. After a
-//!   start it has no position until it has replayed the WAL that it has.
+//!   start it has no position until it has replayed the WAL that it has, which a partly received
+//!   segment can hide from it (`host/segment.rs`).
 //! * **Commits wait for a quorum** of the members: `synchronous_standby_names = 'ANY n (…)'`. Only
 //!   a standby whose agent has compared it with this very primary has a name from that list
 //!   (`facts/names.rs`). The list is in force before a promotion, and is empty only if no commit is

@@ -129,6 +129,14 @@ impl History {
         self.latest.begins
     }
 
+    /// The numbers of the ancestors that have this history's WAL up to [`Self::fork`], the parent
+    /// first. There are several if nothing was written between two promotions.
+    pub(crate) fn reaching_fork(&self) -> impl Iterator<Item = u32> {
+        let parents = self.ancestors.iter().rev().zip(self.timelines().rev());
+        let reaching = parents.take_while(|(_, child)| child.begins >= self.fork());
+        reaching.map(|(parent, _)| parent.number)
+    }
+
     /// The epoch in which the present timeline was begun, if an agent did that.
     pub(crate) fn epoch(&self) -> Option<Epoch> {
         self.latest.epoch

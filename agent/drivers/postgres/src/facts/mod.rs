@@ -231,7 +231,7 @@ impl Known {
     /// The position on which the leader may rely.
     pub(crate) fn position_of(&self, facts: &Facts) -> Position {
         match (facts.is_foreign, facts.own.status.has_data) {
-            _ if !facts.is_settled || self.notes.replacement.is_some() => Position::Unknown,
+            _ if !facts.has_position() || self.notes.replacement.is_some() => Position::Unknown,
             (true, true) => Position::Unknown,
             (true, false) => Position::Empty,
             (false, _) => facts.own.wal.position(),
@@ -264,4 +264,12 @@ pub(crate) struct Facts {
     /// The former primary, if it is due to be fenced.
     pub(crate) former: Option<Endpoint>,
     pub(crate) probe: ProbeStatus,
+}
+
+impl Facts {
+    /// Whether the end of its WAL covers all that it has acknowledged. A standby turns to a
+    /// timeline only when it has reached the fork, so an earlier end hides something.
+    pub(crate) fn has_position(&self) -> bool {
+        self.is_settled && self.own.wal.end() >= self.own.wal.history.fork()
+    }
 }

@@ -241,6 +241,12 @@ impl WalEnd {
         self.replayed.max(self.received.unwrap_or_default())
     }
 
+    /// Whether the standby may have received the first segment of its timeline only in part, which
+    /// `host/segment.rs` explains. `received` begins anew at that segment's start.
+    pub(crate) fn may_lack_fork(&self) -> bool {
+        self.received.unwrap_or(self.replayed) < self.history.fork()
+    }
+
     pub(crate) fn position(&self) -> Position {
         self.history.position(self.end())
     }

@@ -10,6 +10,7 @@ mod exit;
 mod processes;
 mod recovery;
 mod replace;
+mod segment;
 
 use std::fs::File;
 use std::io::Read as _;
@@ -55,6 +56,8 @@ pub(crate) enum Task {
     /// Stops such a server, and writes the WAL that it waits for.
     EndRecovery,
     WritePassfile(String),
+    /// Repairs the first segment of the latest timeline, as every start does.
+    CompleteSegment,
     /// Stops the server, runs `pg_rewind`, and adds these settings.
     Rewind {
         source: String,
@@ -198,6 +201,7 @@ impl Layout {
                 }
                 check_has_run(datadir)?;
                 make_standby(datadir)?;
+                segment::complete(datadir, access)?;
                 replace::set_starts(datadir, replace::Starts::Allowed)?;
             }
             Task::WatchStart(timeline) if recovery::is_stuck(datadir, timeline) => {
@@ -210,6 +214,7 @@ impl Layout {
                 tenure_host::durable::write(&file, text.as_bytes())
                     .map_err(|why| StoreError::file("cannot write", &file, why))?;
             }
+            Task::CompleteSegment => segment::complete(datadir, access)?,
             Task::Rewind { source, settings } => replace::rewind(self, &source, &settings, access)?,
             Task::Fetch {
                 source,
@@ -301,7 +306,10 @@ impl Host {
         let within = match task {
             Task::Stop(orderly) => orderly.unwrap_or_default() + processes::GONE_WITHIN * 2,
             Task::Start(_) => self.settings.common.process.start_within,
-            Task::WatchStart(_) | Task::WritePassfile(_) | Task::Rearchive { .. } => ANSWER_WITHIN,
+            Task::WatchStart(_)
+            | Task::WritePassfile(_)
+            | Task::CompleteSegment
+            | Task::Rearchive { .. } => ANSWER_WITHIN,
             Task::EndRecovery | Task::Rewind { .. } | Task::Fetch { .. } | Task::Swap { .. } => {
                 REPLACED_WITHIN
             }

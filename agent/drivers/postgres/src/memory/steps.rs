@@ -50,6 +50,7 @@ impl Step {
             | Self::Configure(_)
             | Self::StartFenced
             | Self::WritePassfile
+            | Self::CompleteSegment
             | Self::EndReceiver(_)
             | Self::Promote(_)
             | Self::AwaitPromotion
@@ -173,6 +174,7 @@ impl Memory {
             }
             Step::StartFenced
             | Step::WritePassfile
+            | Step::CompleteSegment
             | Step::EndReceiver(_)
             | Step::AwaitPromotion
             | Step::EndReaders

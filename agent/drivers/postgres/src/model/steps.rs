@@ -62,7 +62,8 @@ impl Cluster {
                 let orders = [SlotOrder::Drop(slot.clone()), SlotOrder::Create(slot)];
                 self.order_slots(world, primary, &orders);
             }
-            Step::AskForCopy(_) => {}
+            // The model has no segments.
+            Step::AskForCopy(_) | Step::CompleteSegment => {}
             _ if server.phase != Phase::Open => return Err(refused("the session has ended")),
             Step::Configure(values) => server.configure(values, now),
             Step::Attach(link, _) => {
@@ -224,6 +225,7 @@ impl Cluster {
             | Step::Configure(_)
             | Step::StartFenced
             | Step::WritePassfile
+            | Step::CompleteSegment
             | Step::EndReceiver(_)
             | Step::Promote(_)
             | Step::AwaitPromotion

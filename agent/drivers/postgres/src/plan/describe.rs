@@ -20,6 +20,7 @@ impl fmt::Display for Step {
             Self::WritePassfile => write!(f, "writing the standby's password file"),
             Self::Checkpoint => write!(f, "making a checkpoint"),
             Self::EndReceiver(_) => write!(f, "ending the WAL receiver"),
+            Self::CompleteSegment => write!(f, "completing the first segment of its timeline"),
             Self::Promote(_) => write!(f, "promoting the server"),
             Self::AwaitPromotion => write!(f, "waiting for the promotion"),
             Self::EndReaders => write!(f, "ending the queries that hold up the replay"),

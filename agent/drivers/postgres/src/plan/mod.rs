@@ -46,6 +46,8 @@ pub(crate) enum Step {
     WritePassfile,
     Checkpoint,
     EndReceiver(u32),
+    /// Repairs the first segment of its timeline, if the standby has received only a part of it.
+    CompleteSegment,
     Promote(Epoch),
     AwaitPromotion,
     EndReaders,
@@ -137,7 +139,7 @@ impl Facts {
 }
 
 fn position(facts: &Facts, known: &Known) -> Next<Step> {
-    match facts.is_settled {
+    match facts.has_position() {
         true => Next::Reached(Proof::at(known.position_of(facts))),
         false => Next::NotYet(unsettled()),
     }
@@ -158,7 +160,7 @@ pub(crate) fn changes_for(facts: &Facts, settings: &Settings, link: &Link) -> Va
     wanted::changes(&facts.own.status, wanted::of_link(settings, link)).unwrap_or_default()
 }
 
-/// What is left to do until a standby receives nothing more.
+/// What is left to do until a standby receives nothing more, and can read all that it has.
 fn detach(facts: &Facts, attempt: &Attempt<Step>) -> Option<Next<Step>> {
     let status = &facts.own.status;
     if let Some(next) = configure(facts, wanted::detached()) {
@@ -172,6 +174,12 @@ fn detach(facts: &Facts, attempt: &Attempt<Step>) -> Option<Next<Step>> {
     match &status.receiver {
         // Elsewhere, the replay may be about to start a receiver with the former settings.
         None if has_just_reloaded && !status.waits_for_wal() => Some(Next::Wait(SOON)),
+        None if facts.is_settled
+            && facts.own.wal.may_lack_fork()
+            && !attempt.taken.contains(&Step::CompleteSegment) =>
+        {
+            Some(Next::step(StepKind::Role, Step::CompleteSegment))
+        }
         None => None,
         Some(_) if has_just_reloaded => Some(Next::Wait(SOON)),
         Some(_) if attempt.waited >= REQUEST_LASTS => {

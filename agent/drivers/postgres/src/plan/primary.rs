@@ -47,7 +47,7 @@ fn promote(
     if facts.is_promoting {
         return await_promotion(facts, attempt);
     }
-    if !facts.is_settled {
+    if !facts.has_position() {
         return Next::NotYet(unsettled());
     }
     if known.notes.replacement.is_some() {

@@ -200,6 +200,7 @@ impl Postgres {
             | Step::Configure(_)
             | Step::StartFenced
             | Step::WritePassfile
+            | Step::CompleteSegment
             | Step::EndReceiver(_)
             | Step::Promote(_)
             | Step::AwaitPromotion

@@ -159,6 +159,7 @@ impl Postgres {
                 let task = Task::WritePassfile(self.settings.passfile_text());
                 self.host().ask(task, access).await?;
             }
+            Step::CompleteSegment => drop(self.host().ask(Task::CompleteSegment, access).await?),
             Step::PausePooler(_) => jobs::pause_pooler(&self.settings).await,
             Step::Depose(former) => self.depose(former, access),
             Step::ReserveSlot(primary) => self.reserve_slot(primary, access).await?,
@@ -237,6 +238,7 @@ impl Postgres {
             | Step::Start
             | Step::EndRecovery(_)
             | Step::WritePassfile
+            | Step::CompleteSegment
             | Step::Checkpoint
             | Step::PausePooler(_)
             | Step::ResumePooler(_)
