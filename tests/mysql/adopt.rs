@@ -7,6 +7,7 @@ use std::io::Write as _;
 use tenure_client::FailoverOptions;
 use testkit::deployment::config::node_name;
 use testkit::failover::moment::Moment;
+use testkit::failover::network::Host;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
 use testkit::mariadb::writer::prepare;
@@ -119,6 +120,8 @@ impl Deployment {
         );
         std::fs::write(&file, text).expect("written");
         std::fs::write(&given, testkit::mariadb::config::AGENT.password).expect("written");
+        // Other tests may have both ports that the command would try by itself.
+        let proxy = Host::LOOPBACK.free_address().expect("a port").to_string();
         let adopt = async |code| {
             let mut command = tokio::process::Command::new(
                 testkit::cluster::binary::tenure().expect("the program"),
@@ -127,6 +130,8 @@ impl Deployment {
                 "adopt",
                 "--port",
                 &address.port().to_string(),
+                "--proxy",
+                &proxy,
             ]);
             let ended = command
                 .arg("--password-file")
