@@ -190,11 +190,15 @@ async fn a_replica_whose_logs_were_deleted_by_hand_says_so_and_can_be_reseeded()
     deployment.names(3, "service reseed").await;
 
     deployment.left_out(3).await;
+    // The replica meets the lock only if it tries again before its own agent stops the link.
     let is_locked_out = || async {
         let status = link::ask::<Row>(deployment.address(3), OPERATOR, "SHOW REPLICA STATUS");
-        let error: String = status.await.ok()?.pop()?.get("Last_IO_Error")?;
+        let status = status.await.ok()?.pop()?;
+        let error: String = status.get("Last_IO_Error")?;
+        let receiver: String = status.get("Slave_IO_Running")?;
         let said = deployment.remark(3).await;
-        (error.contains("locked") && said.contains("service reseed")).then_some(said)
+        let has_ended = error.contains("locked") || receiver == "No";
+        (has_ended && said.contains("service reseed")).then_some(said)
     };
     let said = deployment.until("the cause outlasts the lock", is_locked_out);
     println!("{}", said.await);
