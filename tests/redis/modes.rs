@@ -1,6 +1,5 @@
 //! The acknowledgements in force rise and fall while a primary serves through a durable proxy.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use tenure_agent::Proxies;
@@ -40,14 +39,18 @@ impl Deployment {
         deployment
     }
 
-    /// Starts a proxy that reaches only these servers. It runs until the result is dropped.
-    async fn proxy_with(&self, servers: &[SocketAddr], address: SocketAddr) -> Proxies {
-        let table = proxy(address, service().as_str(), "primary");
+    /// Replaces the agent and the proxies of the application's node by proxies that reach no
+    /// server. They run until the result is dropped.
+    async fn cut_off_proxies(&mut self, table: &str) -> Proxies {
+        self.stop_agent(APP).await;
+        self.stop_proxies(APP).await;
         let mut file = self.agent_config(APP);
-        let enrolled = self.servers.admin.enrol_agent(&file, &table).await;
-        enrolled.expect("a credentials file");
-        file.servers = servers.iter().map(ToString::to_string).collect();
-        let start = async || Proxies::start(file.parse(&table)).ok();
+        let nowhere = Host::LOOPBACK.free_address().expect("a port");
+        file.servers = vec![nowhere.to_string()];
+        let config = file.parse(table);
+        // The key would name the servers too.
+        std::fs::remove_file(config.proxy_dir().join("credentials.pem")).expect("a key");
+        let start = async || Proxies::start(config.clone()).ok();
         eventually("the start of the proxy", start).await
     }
 }
@@ -100,16 +103,15 @@ async fn a_pair_with_a_witness_survives_the_loss_of_either_machine() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_proxy_without_servers_obeys_the_primary() {
-    let deployment = Deployment::start().await;
+    let mut deployment = Deployment::start().await;
     deployment
         .policy(|policy| policy.mode = Mode::ASYNCHRONOUS)
         .await;
     deployment.has_acks(0).await;
     let address = Host::LOOPBACK.free_address().expect("a port");
     let write = async || ask(address.port(), &["SET", "a", "1"]).await.ok();
-    let informed = deployment
-        .proxy_with(&deployment.servers.apis, address)
-        .await;
+    let table = proxy(address, service().as_str(), "primary");
+    deployment.launch_agent(APP, &table).await;
     let primary = deployment.address(1).to_string();
     let has_route = |path: &std::path::Path| {
         let is_final = path.extension().is_some_and(|end| end == "json");
@@ -117,9 +119,7 @@ async fn a_proxy_without_servers_obeys_the_primary() {
     };
     let is_saved = async || deployment.agent_files(APP, has_route).pop();
     eventually("the saved routes", is_saved).await;
-    informed.drain().await;
-    let nowhere = [Host::LOOPBACK.free_address().expect("a port")];
-    let _cut_off = deployment.proxy_with(&nowhere, address).await;
+    let _cut_off = deployment.cut_off_proxies(&table).await;
     eventually("a write by the saved route", write).await;
 
     deployment.policy(|policy| policy.mode = Mode::STRICT).await;

@@ -378,20 +378,24 @@ impl<S: Kind> Deployment<S> {
             started.map_err(|error| error.to_string())
         });
         self.agents.insert(node, agent.await.expect("an agent"));
-        let task = self.proxies.entry(node).or_default();
-        task.shutdown().await;
+        self.stop_proxies(node).await;
         if config.has_proxies() {
             let start = async || Proxies::start(config.clone()).map_err(|error| error.to_string());
             let mut proxies = S::WAIT
                 .until("the start of the proxies", start)
                 .await
                 .expect("proxies");
-            task.spawn(async move {
+            self.proxies.entry(node).or_default().spawn(async move {
                 loop {
                     proxies.serve().await;
                 }
             });
         }
+    }
+
+    /// Ends a node's proxies, which outlast its agent.
+    pub async fn stop_proxies(&mut self, node: u64) {
+        self.proxies.entry(node).or_default().shutdown().await;
     }
 
     /// Ends an agent abruptly, like a kill.
