@@ -40,7 +40,10 @@ impl Sql {
                 .iter()
                 .for_each(|change| server.tables.set_up(change)),
             Step::SetVariable { .. } => server.variables.has_net_timeout = true,
-            Step::SetAckCount(count) => server.variables.waits_for = *count,
+            Step::SetAckCount(count) => {
+                server.variables.waits_for = *count;
+                world.store_at(at).acks_needed = usize::try_from(*count).unwrap();
+            }
             Step::EndConnections(nodes) => {
                 let attached = Vec::from_iter(self.attached(world, node));
                 for replica in nodes.iter().filter(|replica| attached.contains(replica)) {
