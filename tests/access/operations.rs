@@ -382,7 +382,7 @@ async fn a_node_that_was_away_too_long_waits_for_an_operator() {
     deployment
         .paste(
             [1],
-            "until_said 'stops giving it roles' tenure status; until_said 'node unpin db-3' tenure status",
+            "until_said 'away for a long time' tenure status; until_said 'node unpin db-3' tenure status",
         )
         .await;
     deployment
