@@ -25,7 +25,9 @@ jobs:
       - name: Test the static program
         run: |
           cargo test --locked --package tenure-host --target x86_64-unknown-linux-musl
-          TENURE_PROGRAM=$(realpath target/dist/*-static) cargo test --locked --test e2e
+          # Some tests look for the program in PATH, by its usual name.
+          install -D target/dist/*-static target/static/tenure
+          TENURE_PROGRAM=$PWD/target/static/tenure cargo test --locked --test e2e
       - uses: actions/upload-artifact@v4
         with:
           name: release
