@@ -16,6 +16,8 @@ NOISE = {MEMORY: (0.05, 1), FILES: (0, 2), DISK: (0.05, 1), LOG: (0.25, 0.2)}
 COMMIT_MB = 0.0005
 # The Raft log is deleted in segments of 16 MiB, one of which takes about four hours to fill here.
 RAFT_LOG_MB = 18
+# What a former primary saves before it rejoins is kept on purpose, up to the default `saved_bytes_max` of one service.
+SAVED_WRITES_MB = 1024
 
 # Prints the id, the anonymous and swapped memory in kB, and the open files of each of Tenure's lasting processes in a unit.
 PROCESSES = """main=$(systemctl show --value -p MainPID {unit})
@@ -44,11 +46,13 @@ class Usage:
             sample[LOG, unit] = int(logged) / 1e3
         for directory in ("server", "agent", "agent/git", "agent/files"):
             # Files come and go while du runs.
-            apart = "--exclude '*.wal'" + " --exclude git --exclude files" * (directory == "agent")
+            apart = "--exclude '*.wal'" + " --exclude git --exclude files --exclude tails" * (directory == "agent")
             used = on(SPARED, f"du -sk {apart} /var/lib/tenure/{directory} 2> /dev/null || true")
             sample[DISK, directory] = int(used.split()[0]) / 1e3
         segments = on(SPARED, "find /var/lib/tenure/server -ignore_readdir_race -name '*.wal' -printf '%k\\n'")
         sample[DISK, "Raft log"] = sum(map(int, segments.split())) / 1e3
+        saved = on(SPARED, "du -sk /var/lib/tenure/agent/services/*/tails 2> /dev/null | cut -f 1")
+        sample[DISK, "saved writes"] = sum(map(int, saved.split())) / 1e3
         self.minutes.append(minute)
         self.pushes.append(pushes)
         for key, value in sample.items():
@@ -67,6 +71,8 @@ class Usage:
                 limit += COMMIT_MB * (self.pushes[-1] - self.pushes[2 * quarter - 1])
             if name == "Raft log":
                 limit = RAFT_LOG_MB
+            if name == "saved writes":
+                limit = SAVED_WRITES_MB
             trend = "grows" if later > limit else "ok"
             yield f"{quantity}, {name}: {trend}, from {earlier:.1f} to {later:.1f}"
 
