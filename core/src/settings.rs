@@ -55,7 +55,7 @@ impl std::fmt::Debug for SharedTable {
 
 impl Settings {
     /// The level up to which this build understands commands.
-    pub const FEATURE_LEVEL_SUPPORTED: u32 = 1;
+    pub const FEATURE_LEVEL_SUPPORTED: u32 = 2;
 
     /// Checks the ranges.
     ///
