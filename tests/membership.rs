@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use tenure_client::{Consistency, Options as ClientOptions};
-use tenure_core::{Filter, Record, RecordKind, RejectCode};
+use tenure_core::{Filter, Problem, Record, RecordKind, RejectCode};
 use tenure_proto::v1;
 use testkit::cluster::pump::Pump;
 use testkit::cluster::{Cluster, Keeping, Options, SETTLE_BOUND, until};
@@ -385,4 +385,33 @@ async fn end_the_leader(cluster: &mut Cluster) {
         "it should say that it handed over:\n{log}"
     );
     cluster.launch(leader).expect("started again");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn servers_whose_timers_differ_are_a_finding() {
+    let timing = |election_max| {
+        format!(
+            "[timing]\nheartbeat = '250ms'\nelection_min = '1s'\nelection_max = '{election_max}'"
+        )
+    };
+    let options = Options {
+        tables: ["1300ms", "1300ms", "1500ms"].map(timing).into(),
+        ..Options::default().production_timing()
+    };
+    let cluster = Cluster::start(options).await.expect("a cluster");
+    let compared = until("the finding", SETTLE_BOUND, async || {
+        let status = cluster
+            .client()
+            .admin()
+            .status(Consistency::Linearizable)
+            .await;
+        let findings = status.map_err(|why| why.to_string())?.findings;
+        let timers = findings.iter().find_map(|finding| match finding.what {
+            Problem::TimersDiffer { own, leader } => Some([own.min(leader).0, own.max(leader).0]),
+            _ => None,
+        });
+        timers.ok_or(format!("{findings:?}"))
+    });
+    assert_eq!(compared.await.expect("a finding"), [1_300, 1_500]);
+    cluster.stop().await.expect("a clean end");
 }

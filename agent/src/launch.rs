@@ -67,7 +67,7 @@ impl Launch {
     pub async fn start(mut self) -> Result<Handle, Error> {
         // A node that has joined before may have the primary, which the leader replaces only if its
         // agent is silent.
-        if crate::state::Identity::id_in(self.config.state_dir()).is_some() {
+        if crate::state::Identity::found_in(self.config.state_dir()).is_some() {
             self.check_endpoints()?;
         }
         // If a new agent refused to start, the cluster would not know of it, and only its log would

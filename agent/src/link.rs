@@ -107,4 +107,8 @@ impl Link for Servers {
     async fn grant(&mut self) -> Option<Grant> {
         self.sessions.next().await
     }
+
+    fn is_replaced(&self) -> bool {
+        self.sessions.is_replaced()
+    }
 }

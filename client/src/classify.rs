@@ -133,6 +133,11 @@ fn classify_refusal(refusal: v1::Refusal) -> Classified {
     }
 }
 
+/// Why the caller is refused, if the status says so.
+pub(crate) fn denied(status: &Status) -> Option<Denied> {
+    denial(refusal(status)?.reject)
+}
+
 /// Why the caller is refused, if the refusal's `reject` says so.
 fn denial(wire: Option<v1::Reason>) -> Option<Denied> {
     let reject = Reject::try_from(wire?).ok()?;

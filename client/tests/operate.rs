@@ -65,6 +65,7 @@ fn receipt(service: &str, epoch: u64) -> Receipt {
         reviewed: false,
         amended: false,
         returned: None,
+        set_aside: None,
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Until then Tenure changes nothing in the databases, so this is a stage and no outage.
 
+use crate::planner::first::Holding;
 use crate::{
     InstanceFacts, NodeId, NodeRef, Policy, ServiceName, State, Unmanaged, counting::count,
 };
@@ -69,7 +70,10 @@ impl AdoptionProgress {
         let next = match (silent, source(&found)) {
             _ if adopted < wanted => AdoptionStep::AdoptMore,
             (Some(instance), _) => AdoptionStep::Await(state.named(instance.node)),
-            (None, Some(node)) if count(found.iter()) == adopted => {
+            (None, Some(node))
+                if count(found.iter()) == adopted
+                    && with_foreign_data(state, service, node).next().is_none() =>
+            {
                 AdoptionStep::StartOn(state.named(node))
             }
             (None, _) => AdoptionStep::NamePrimary,
@@ -81,6 +85,21 @@ impl AdoptionProgress {
             next,
         })
     }
+}
+
+/// The instances whose data have nothing in common with those on `first`. The log hears of each new
+/// history at once, so its reports are recent enough for this.
+pub fn with_foreign_data(
+    state: &State,
+    service: &ServiceName,
+    first: NodeId,
+) -> impl Iterator<Item = NodeId> {
+    let first = state.instance(service, first);
+    let first = first.map_or(Holding::Unreported, |first| Holding::of(&first.report));
+    let foreign = state
+        .instances(service)
+        .filter(move |instance| Holding::of(&instance.report).is_foreign_to(&first));
+    foreign.map(|instance| instance.node)
 }
 
 /// The one instance whose data the others have, or can be given without a loss.

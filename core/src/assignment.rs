@@ -2,8 +2,8 @@
 
 use crate::recovery::Signature;
 use crate::{
-    DataId, Epoch, HistoryId, Loss, Member, MembershipRecord, Millis, Mode, NodeId, Note, Position,
-    Revision, ServiceName,
+    DataBounds, DataId, Epoch, HistoryId, Loss, Member, MembershipRecord, Millis, Mode, NodeId,
+    Note, Position, Revision, ServiceName,
 };
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -43,6 +43,9 @@ pub struct Assignment {
     #[n(10)] pub identities: BTreeMap<NodeId, DataIdentity>,
     /// The acknowledgements in force: the primary waits for at least this many replicas.
     #[n(11)] pub acks: u32,
+    /// How much the copies that are no members can have. Only servers know this field.
+    #[serde(skip)]
+    #[n(12)] pub bounds: DataBounds,
 }
 
 /// What the log knows about the data of one member.
@@ -89,6 +92,8 @@ pub struct Membership {
     #[n(1)] pub syncing: BTreeSet<NodeId>,
     #[n(2)] pub identities: BTreeMap<NodeId, DataIdentity>,
     #[n(3)] pub acks: u32,
+    #[serde(skip)]
+    #[n(4)] pub bounds: DataBounds,
 }
 
 impl Membership {
@@ -167,6 +172,7 @@ impl Assignment {
             lease_limit: LeaseLimit::default(),
             identities: BTreeMap::new(),
             acks: 0,
+            bounds: DataBounds::default(),
         }
     }
 
@@ -193,6 +199,7 @@ impl Assignment {
             syncing: self.syncing.clone(),
             identities: self.identities.clone(),
             acks: self.acks,
+            bounds: self.bounds.clone(),
         }
     }
 
@@ -200,6 +207,7 @@ impl Assignment {
     #[must_use]
     pub fn with(&self, members: Membership) -> Self {
         Self {
+            bounds: DataBounds::after(self, &members),
             in_sync: members.in_sync,
             syncing: members.syncing,
             identities: members.identities,

@@ -328,6 +328,15 @@ pub enum Command {
         /// How the old primary returned. Its epoch names the receipt.
         #[n(1)] returned: Returned,
     },
+    /// Notes in a receipt that an agent has set data aside. It needs feature level 2.
+    #[n(63)] NoteSetAside {
+        /// The service of the receipt.
+        #[n(0)] service: ServiceName,
+        /// The node of the instance.
+        #[n(1)] node: NodeId,
+        /// What its agent has reported. Its epoch names the receipt.
+        #[n(2)] returned: Returned,
+    },
     /// Notes that an operator has seen a change of primary. This allows automatic failovers again.
     #[n(30)] Review {
         /// The service whose primary changed.
@@ -419,6 +428,13 @@ impl Command {
         match self {
             // A cluster at any level must be able to raise its level.
             Self::RaiseFeatureLevel { .. } => 0,
+            Self::Promote { members, .. } | Self::SetMembers { members, .. }
+                if !members.bounds.0.is_empty() =>
+            {
+                2
+            }
+            Self::Access(what) if what.names_running_agent() => 2,
+            Self::NoteSetAside { .. } => 2,
             Self::Copies { .. }
             | Self::SetAutomation { .. }
             | Self::SetPause { .. }

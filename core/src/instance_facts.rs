@@ -80,6 +80,10 @@ pub struct InstanceFacts {
     #[n(26)] pub acks_max: Option<u32>,
     /// Whether its driver controls a database, which `tenure service leave` can give back.
     #[cbor(n(27), default)] pub is_database: bool,
+    /// Whether the store has restarted from a file to which it had failed to write, and has had no
+    /// role since. The log does not store this.
+    #[serde(skip)]
+    #[cbor(skip)] pub is_cut_short: bool,
 }
 
 /// How urgently a replica needs a full copy.

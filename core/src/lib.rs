@@ -31,6 +31,7 @@ mod command;
 pub mod controller;
 pub mod copies;
 mod counting;
+mod data_bound;
 pub mod decision;
 mod delivery;
 mod departure;
@@ -89,6 +90,7 @@ pub use automation::{Automation, ControlLoss};
 pub use cause::Cause;
 pub use client::{ClientRecord, RequestId};
 pub use command::{Command, Envelope};
+pub use data_bound::{DataBound, DataBounds};
 pub use delivery::Delivery;
 pub use digest::Digest;
 pub use event::{Applied, Event};
@@ -105,7 +107,7 @@ pub use instance_facts::{
 pub use key::Key;
 pub use mode::{Mode, ModeError, Permission};
 pub use name::{HookName, NameError, NodeName, ServiceName, UserName, Zone};
-pub use node::{Lifecycle, NodeRecord, NodeRef};
+pub use node::{Lifecycle, NodeRecord, NodeRef, Replacement};
 pub use orders::{
     CopyOrder, OrderKind, OrderProgress, OrderReport, Source, StorageNodeStatus, StoredCopy,
 };

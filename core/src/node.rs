@@ -26,7 +26,8 @@ pub enum Lifecycle {
     /// Gone for good. Its id is never used again.
     #[n(4)] Removed,
     /// The node has the cluster's one lock for patching, so its machine may be about to reboot. Its
-    /// primaries move away, and it gets no roles or requests. Its copies stay.
+    /// primaries move away, and it gets no requests. It takes over only in a failover that has no
+    /// better choice. Its copies stay.
     #[n(5)] Patching,
     /// The node has been patched, and keeps the lock until the leader sees all its instances in
     /// sync. It may take over in a failover.
@@ -117,6 +118,20 @@ pub struct NodeRecord {
     #[n(8)] pub created: Revision,
     /// The revision that last changed the node.
     #[n(9)] pub modified: Revision,
+    /// The latest replacement of the node's machine. Only servers know this field, and only from
+    /// feature level 2 on.
+    #[serde(skip)]
+    #[n(10)] pub replaced: Option<Replacement>,
+}
+
+/// An admin's decision that another machine takes a node's place. The old one may still be running.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[rustfmt::skip]
+pub struct Replacement {
+    /// The revision at which the new machine got its key. Every earlier key is the old machine's.
+    #[n(0)] pub at: Revision,
+    /// The last incarnation of the old machine.
+    #[n(1)] pub last: Incarnation,
 }
 
 impl NodeRecord {
@@ -127,6 +142,13 @@ impl NodeRecord {
             node: self.id,
             incarnation: self.incarnation,
         }
+    }
+
+    /// Whether the node has joined from another machine since it had this incarnation.
+    #[must_use]
+    pub fn has_other_machine_than(&self, earlier: Incarnation) -> bool {
+        self.replaced
+            .is_some_and(|replaced| earlier <= replaced.last && replaced.last < self.incarnation)
     }
 
     /// Whether the node still belongs to the cluster.

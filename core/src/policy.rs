@@ -46,7 +46,7 @@ pub struct PrimaryPolicy {
     /// Whether the instance with the most data takes over by itself once all members are back from
     /// a restart that leaves no proof. Otherwise the service waits for an operator.
     #[n(2)] pub best_survivor: bool,
-    /// How long the leader limits automatic failovers after a failover; up to a day.
+    /// The longest pause between automatic failovers that follow each other; up to a day.
     #[n(3)] pub anti_flap_ms: Millis,
     /// The longest outage that the loss of the primary's node should cause; up to a minute. The
     /// health warns if the lease is too long for it. 0 means no objective.

@@ -224,6 +224,12 @@ impl Position {
         shared.max()
     }
 
+    /// Whether both positions are known, and have no history in common.
+    #[must_use]
+    pub fn is_unrelated_to(&self, other: &Self) -> bool {
+        self.history().is_some() && other.history().is_some() && self.shared_with(other).is_none()
+    }
+
     /// How much of `other` an instance at this position lacks, in the unit of offsets. None without
     /// a common history.
     #[must_use]

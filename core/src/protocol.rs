@@ -6,4 +6,5 @@
 pub use crate::agent::{KnownData, pledges::Pledges};
 pub use crate::controller::leases::OutstandingLeases;
 pub use crate::planner::failover::{Candidate, FailoverDecision, FailoverInput, choose};
+pub use crate::planner::first::{Holding, check_first};
 pub use crate::planner::members::{Heard, MemberBarrier, MemberChanges, Premise};

@@ -59,8 +59,8 @@ pub enum Completeness {
     #[n(5)] Stateless,
     /// The old primary has restarted with the identity of its data, and is the new primary too.
     #[n(6)] Kept,
-    /// Restarts have left no proof. Every member has answered, and the new primary has the most
-    /// data.
+    /// Restarts have left no proof. Every member has answered, and no instance is known to have
+    /// later data than the new primary.
     #[n(7)] BestSurvivor {
         /// Whether the positions show that it has all that any other instance still had.
         #[n(0)] has_all_that_survived: bool,
@@ -212,9 +212,12 @@ pub struct Receipt {
     #[n(6)] pub reviewed: bool,
     /// What became of the old primary when it returned. None until then.
     #[n(7)] pub returned: Option<Returned>,
-    /// Whether the old primary returned with extra writes, and no operator has reviewed the
-    /// receipt since.
+    /// Whether an instance has had data set aside, and no operator has reviewed the receipt since.
     #[n(8)] pub amended: bool,
+    /// The data that agents have set aside in this epoch, beyond those in `returned`. None if there
+    /// are none, and below feature level 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[n(9)] pub set_aside: Option<BTreeMap<NodeId, Returned>>,
 }
 
 impl Account {
@@ -260,6 +263,18 @@ impl Receipt {
         let mut rows = self.account.considered.iter();
         let chosen = rows.find(|row| row.node == self.to.node);
         chosen.map_or(&Position::Unknown, |chosen| &chosen.position)
+    }
+
+    /// Whether the receipt says how this instance has rejoined.
+    pub(crate) fn tells_of(&self, node: NodeId, returned: &Returned) -> bool {
+        let is_old_primary = self.from.is_some_and(|from| from.node == node);
+        let set_aside = self.set_aside.as_ref().and_then(|all| all.get(&node));
+        set_aside == Some(returned) || (is_old_primary && self.returned.as_ref() == Some(returned))
+    }
+
+    /// Whether `set_aside` may grow. Without a limit, the receipt could outgrow a row of the image.
+    pub(crate) fn has_room(&self) -> bool {
+        (self.set_aside.as_ref()).is_none_or(|all| all.len() < crate::limits::IN_SYNC_MAX)
     }
 
     /// Whether an operator has yet to review something: a failover, a possible loss, or writes

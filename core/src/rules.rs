@@ -241,6 +241,7 @@ impl Rules<'_> {
             | Command::VoidProposals { .. }
             | Command::CompleteReceipt { .. }
             | Command::NoteDelivered { .. }
+            | Command::NoteSetAside { .. }
             | Command::NoteReturn { .. } => Err(Denied::LeaderOnly),
             Command::Copies { service, what } => self.copies(service, what),
             Command::Access(what) => self.access(what),

@@ -161,6 +161,7 @@ codes! {
         BackupOverdue = "backup-overdue",
         HookFailing = "hook-failing",
         ServerSettingOff = "server-setting-off",
+        TimersDiffer = "timers-differ",
     }
     "versions-differ" {
         AgentTooOld = "agent-too-old",
@@ -232,7 +233,7 @@ impl Problem {
             Self::InstanceWarns { .. } => Code::InstanceWarning,
             Self::FailedOver { .. } => Code::FailoverUnreviewed,
             Self::WritesLost { .. } => Code::WritesLost,
-            Self::DataReplaced { .. } => Code::DataReplaced,
+            Self::DataReplaced { .. } | Self::DataSetAside { .. } => Code::DataReplaced,
             Self::Paused { .. } => Code::AutomationPaused,
             Self::TooFewPeers { .. } => Code::TooFewPeers,
             Self::TooFewStorageNodes { .. } | Self::TooFewStorageNodesToWrite { .. } => {
@@ -263,6 +264,7 @@ impl Problem {
             Self::FollowsOtherRestore(_) | Self::LedByOtherServers => Code::TwoClusters,
             Self::RemembersMore(_) => Code::LogOutdated,
             Self::DeclaredGone | Self::GoneButRunning => Code::NodeGone,
+            Self::TimersDiffer { .. } => Code::TimersDiffer,
             Self::SettingOff { .. } => Code::ServerSettingOff,
             Self::HookFails { .. } => Code::HookFailing,
             Self::NotFinalized(_) => Code::UpgradeNotFinalized,
@@ -343,6 +345,8 @@ impl Blocker {
             | Self::NotServing { .. } => Code::InvalidTarget,
             Self::FirstIsUnhealthy { .. }
             | Self::FirstIsEmpty { .. }
+            | Self::FirstLacksData { .. }
+            | Self::FirstUnheard { .. }
             | Self::FirstFollows { .. }
             | Self::FirstHasEpochs { .. }
             | Self::FirstHasNonMembers { .. } => Code::UnsafeFirstPrimary,
@@ -370,7 +374,7 @@ pub(crate) fn of_gap(gap: &ProofGap) -> RunbookCode {
                 RunbookCode::ReplicasUnusable
             }
         }
-        ProofGap::NotAllBack { .. } => RunbookCode::ReplicasMissing,
+        ProofGap::NotAllBack { .. } | ProofGap::CopyAway { .. } => RunbookCode::ReplicasMissing,
         ProofGap::Restarted { .. } | ProofGap::ReturnedEmpty { .. } => RunbookCode::CopiesRestarted,
         ProofGap::NotComparable { .. } => RunbookCode::ReplicasUnusable,
         ProofGap::PrimaryWroteAlone => RunbookCode::PrimaryWroteAlone,

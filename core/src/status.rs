@@ -204,6 +204,12 @@ pub enum Problem {
     },
     /// An agent has replaced data that only its instance had. `tail` says where it saved them.
     DataReplaced { node: NodeName, tail: Note },
+    /// The same, as a receipt has recorded it. It lasts until an operator reviews that receipt.
+    DataSetAside {
+        service: ServiceName,
+        node: NodeRef,
+        tail: Note,
+    },
     /// A server cannot find its data directory, for this reason.
     DirectoryLost(String),
     /// This many more troubles of instances are not listed.
@@ -240,6 +246,8 @@ pub enum Problem {
     NoAnswer(String),
     /// A server cannot reach the Raft port of this other server, although both are running.
     NoLinkTo(ServerId),
+    /// A server's `election_max` differs from the leader's.
+    TimersDiffer { own: Millis, leader: Millis },
     /// A server has an entry that lies beyond the leader's log.
     LogDiffers {
         server: ServerId,
@@ -339,6 +347,7 @@ impl Problem {
                 | Self::Unguarded(_)
                 | Self::FailedOver { .. }
                 | Self::WritesLost { .. }
+                | Self::DataSetAside { .. }
                 | Self::HookFails { .. }
         )
     }
@@ -645,22 +654,37 @@ impl State {
                 program_failure: receipt.account.program_failure().cloned(),
                 completeness: receipt.account.completeness.clone(),
             });
-        let lost = self
-            .receipts(service)
-            .filter(|receipt| receipt.amended)
-            .filter_map(|receipt| {
-                let (node, returned) = (self.named(receipt.from?.node), receipt.returned.as_ref()?);
-                let tail = returned.tail.clone();
-                Some(Problem::WritesLost {
-                    service: service.clone(),
-                    node,
-                    epoch: receipt.epoch,
-                    tail,
-                })
-            });
+        let amended = self.receipts(service).filter(|receipt| receipt.amended);
+        let lost = amended.flat_map(|receipt| self.set_aside_in(receipt));
         moved
             .into_iter()
             .chain(lost)
             .map(|problem| problem.of(service.into(), Warning))
+    }
+
+    /// The data that a receipt says were set aside. Only positions can show that writes were lost.
+    fn set_aside_in(&self, receipt: &crate::Receipt) -> impl Iterator<Item = Problem> {
+        let (service, epoch) = (&receipt.service, receipt.epoch);
+        let set_aside = move |node: NodeId, tail: &Note| Problem::DataSetAside {
+            service: service.clone(),
+            node: self.named(node),
+            tail: tail.clone(),
+        };
+        let returned = receipt.from.zip(receipt.returned.as_ref());
+        let returned = returned.filter(|(_, returned)| returned.has_extra_writes());
+        let of_old_primary = returned.map(|(from, returned)| {
+            if !returned.rejoin.shows_lost_writes() {
+                return set_aside(from.node, &returned.tail);
+            }
+            Problem::WritesLost {
+                service: service.clone(),
+                node: self.named(from.node),
+                epoch,
+                tail: returned.tail.clone(),
+            }
+        });
+        let others = receipt.set_aside.iter().flatten();
+        let others = others.map(move |(node, returned)| set_aside(*node, &returned.tail));
+        of_old_primary.into_iter().chain(others)
     }
 }

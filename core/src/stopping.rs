@@ -4,8 +4,8 @@
 use crate::controller::Forecast;
 use crate::decision::NodeProblem;
 use crate::{
-    Finding, Health, Instance, InstanceRole, NodeId, NodeRef, Policy, Problem, ServerId, Service,
-    ServiceName, Severity, State, Subject, counting::count, summary::Quorum,
+    Finding, Health, Instance, InstanceRole, Lifecycle, NodeId, NodeRef, Policy, Problem, ServerId,
+    Service, ServiceName, Severity, State, Subject, counting::count, summary::Quorum,
 };
 
 /// Why a machine must not stop.
@@ -205,10 +205,15 @@ fn of_service(
         let from = state.named(primary.node);
         return Some(StopObstacle::SwitchoverPending { service, from });
     }
+    // A machine that is being patched may reboot at any moment.
+    let stays = |other: &&NodeId| {
+        let record = state.nodes().get(other);
+        **other != id && record.is_some_and(|record| record.lifecycle != Lifecycle::Patching)
+    };
     let left = count(
         serving_nodes(findings, state, &service)
             .iter()
-            .filter(|other| **other != id),
+            .filter(stays),
     );
     let need = match policy {
         // The number falls at once for a member that has stopped, but only after a grace for one

@@ -321,6 +321,7 @@ pub fn membership(in_sync: &[u64], syncing: &[u64], acks: u32) -> Membership {
         syncing: syncing.iter().copied().map(NodeId).collect(),
         identities: all.map(|node| (NodeId(*node), DATA.into())).collect(),
         acks,
+        bounds: Default::default(),
     }
 }
 

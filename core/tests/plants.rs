@@ -273,6 +273,7 @@ fn receipt(epoch: u64, from: Option<u64>, fence: FenceProof, completeness: Compl
         reviewed: false,
         amended: false,
         returned: None,
+        set_aside: None,
     }))
 }
 

@@ -4,8 +4,8 @@ use crate::fixture::*;
 use crate::promotions::{nodes, now, policy_of, said, strict, with};
 use tenure_core::limits::RECEIPTS_PER_SERVICE_MAX;
 use tenure_core::{
-    Command, Completeness, Epoch, Millis, Mode, NodeId, Note, Policy, PrimaryPolicy, RejectCode,
-    Rejoin, Returned, Revision,
+    Command, Completeness, Epoch, Millis, Mode, NodeId, Note, Policy, PrimaryPolicy, Problem,
+    RejectCode, Rejoin, Returned, Revision,
 };
 
 fn after_a_failover() -> World {
@@ -141,4 +141,36 @@ fn the_lease_limit_covers_every_lease_since_the_promotion() {
     assert_eq!(longest(&world), 300);
     set_lease(&mut world, 0);
     assert_eq!(longest(&world), 1_000);
+}
+
+#[test]
+fn data_that_any_instance_sets_aside_are_a_finding_until_a_review() {
+    let returned = Returned {
+        epoch: Epoch(2),
+        rejoin: Rejoin::NotCompared,
+        tail: note("saved in a file"),
+    };
+    let of_replica = Command::NoteSetAside {
+        service: service("sql"),
+        node: NodeId(3),
+        returned: returned.clone(),
+    };
+    let of_old_primary = Command::NoteReturn {
+        service: service("sql"),
+        returned,
+    };
+    for command in [of_replica, of_old_primary] {
+        let mut world = after_a_failover();
+        world.must(Command::RaiseFeatureLevel { from: 1, to: 2 });
+        assert!(acknowledge(&mut world));
+        let warns = |world: &World| {
+            let mut findings = world.state.findings().into_iter();
+            findings.any(|finding| matches!(finding.what, Problem::DataSetAside { .. }))
+        };
+        world.must(command.clone());
+        assert!(warns(&world), "{command:?}");
+        assert!(acknowledge(&mut world));
+        world.must(command);
+        assert!(!warns(&world));
+    }
 }

@@ -4,7 +4,7 @@
 use crate::support;
 
 use support::{Cluster, eventually, payload};
-use tenure_core::{Command, Note, Outcome, Scope, Timestamp};
+use tenure_core::{Command, Note, Outcome, Scope, Settings, Timestamp};
 
 #[test]
 fn a_new_cluster_binds_its_servers_before_the_last_one_starts() {
@@ -22,6 +22,20 @@ fn a_new_cluster_binds_its_servers_before_the_last_one_starts() {
                     .count()
             });
             (bound == 2).then_some(())
+        })
+        .await;
+        cluster.stop_all().await;
+    });
+}
+
+#[test]
+fn a_new_cluster_begins_at_the_level_of_its_founders() {
+    tenure_virtual_time::run(async || {
+        let cluster = Cluster::formed(3).await;
+        let reader = cluster.consensus(1).reader();
+        eventually("the level is the highest", || async {
+            let level = reader.read(|state| state.settings().feature_level);
+            (level == Settings::FEATURE_LEVEL_SUPPORTED).then_some(())
         })
         .await;
         cluster.stop_all().await;

@@ -181,7 +181,7 @@ redis-cli -h 10.0.0.4 GET greeting | grep hello
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
-async fn a_successor_displaces_neither_a_primary_nor_a_machine_that_has_returned() {
+async fn a_successor_displaces_no_machine_that_has_returned() {
     let mut deployment = installed().await;
     let replace = "
 # On machine 1
@@ -190,11 +190,6 @@ kill -9 $SERVER && kill -STOP $AGENT
 export TENURE_SERVERS=10.0.0.2:7400 TENURE_CREDENTIALS=~/admin.pem
 until_said 'db-1 has sent no heartbeat .* [3-9][.0-9]* s' tenure status
 tenure invite server --replace db-1
-# On machine 4
-exits 1 tenure join TOKEN --address 10.0.0.4
-grep 'still the primary of redis-server' ~/said
-tenure server > server.log 2>&1 &
-# On machine 1
 kill -CONT $AGENT
 until ! tenure status | grep -q node-silent; do sleep 0.05; done
 # On machine 4
@@ -204,6 +199,47 @@ grep 'not dead' ~/said
     let admin = "tenure join $(tenure invite user ann --role admin) --out ~/admin.pem";
     deployment.paste([1], admin).await;
     deployment.follow(replace).await;
+}
+
+/// A primary that is the only member needs no pledges, so nothing else would ever stop it.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_replaced_machine_fences_its_primary_and_no_receipt_says_that_it_exited() {
+    let mut deployment = installed().await;
+    let replace = "
+# On machine 1
+tenure invite node db-1 --replace --services redis-server
+# On machine 4
+tenure join TOKEN --address 10.0.0.4
+tenure agent > agent.log 2>&1 &
+# On machine 1
+until_said NOREPLICAS redis-cli -h 10.0.0.1 SET late 1
+until_said 'replaced this machine' cat agent.log
+until_said 'primary-not-fenced\\|epoch 2' sh -c 'tenure status; tenure primary'
+tenure primary || tenure failover --fenced
+tenure receipts redis-server --limit 1 > ~/said
+";
+    deployment.follow(replace).await;
+    let receipt = deployment.read(1, "said");
+    assert!(!receipt.contains("exit"), "{receipt}");
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn the_redis_of_another_application_is_not_adopted_into_a_service() {
+    let mut deployment = installed().await;
+    let join = "
+# On machine 1
+tenure invite node db-4 --services redis-server
+# On machine 4
+redis-cli -h 10.0.0.4 SET precious 1
+tenure join TOKEN --address 10.0.0.4
+tenure agent > agent.log 2>&1 &
+exits 1 tenure adopt --port 6379
+grep 'did not come from' ~/said
+redis-cli -h 10.0.0.4 INCR precious | grep 2
+";
+    deployment.follow(join).await;
 }
 
 #[tokio::test]

@@ -193,7 +193,14 @@ impl AgentConfig {
     /// The id under which this node's agent has joined. This reads the agent's directory.
     #[must_use]
     pub fn joined_as(&self) -> Option<tenure_core::NodeId> {
-        crate::state::Identity::id_in(&self.state_dir)
+        Some(crate::state::Identity::found_in(&self.state_dir)?.id)
+    }
+
+    /// The member as which this node's agent has joined since the machine booted.
+    #[must_use]
+    pub fn running_as(&self) -> Option<tenure_core::Member> {
+        let identity = crate::state::Identity::found_in(&self.state_dir)?;
+        (crate::state::boot_id().ok()? == identity.boot).then(|| identity.member())
     }
 
     /// Reads and checks a file.

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::{Endpoint, Epoch};
+use tenure_core::{Endpoint, Epoch, Position};
 
 use super::finding::InspectionFinding;
 use super::helper::HelperConfig;
@@ -95,6 +95,9 @@ pub struct Inspection {
     pub version: Option<String>,
     /// The primary that the instance follows.
     pub follows: Option<Endpoint>,
+    /// The position of the instance's data, if it has any. Unknown if the store can compare them
+    /// with a primary's only under its agent.
+    pub data: Position,
     /// The addresses of the attached replicas.
     pub replicas: Vec<String>,
     /// The mode to which a primary's own settings amount. None if it neither waits for replicas nor

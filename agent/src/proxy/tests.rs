@@ -589,6 +589,7 @@ fn the_nearest_healthy_peers_come_first_and_take_turns() {
             reason: Note::default(),
             created: Revision(1),
             modified: Revision(1),
+            replaced: None,
         }));
         let instance = Record::Instance(Arc::new(Instance {
             service: service.clone(),

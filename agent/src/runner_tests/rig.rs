@@ -103,6 +103,10 @@ impl Link for FakeLink {
     async fn grant(&mut self) -> Option<Grant> {
         self.grants.recv().await
     }
+
+    fn is_replaced(&self) -> bool {
+        false
+    }
 }
 
 /// The agent's writer works on a thread in real time, which virtual time would leave behind. So in

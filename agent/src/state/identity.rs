@@ -74,12 +74,12 @@ impl Identity {
         Ok(Some(identity))
     }
 
-    /// The node's id in the directory `state_dir`, also while an agent runs. None if no identity
-    /// can be read there.
-    pub(crate) fn id_in(state_dir: &std::path::Path) -> Option<NodeId> {
+    /// The identity in the directory `state_dir`, also while an agent runs. None if none can be
+    /// read there.
+    pub(crate) fn found_in(state_dir: &std::path::Path) -> Option<Self> {
         let path = state_dir.join(FILE);
         match envelope::decode::<Self>(&path, KIND, &tenure_host::secret::read(&path).ok()?) {
-            Ok(Decoded::Complete(identity)) => Some(identity.id),
+            Ok(Decoded::Complete(identity)) => Some(identity),
             Ok(Decoded::Blank) | Err(_) => None,
         }
     }

@@ -317,6 +317,9 @@ async fn one(
             .report
             .changed(format!("Saved the password in {}.", saved.display()));
     }
+    if !is_listed {
+        service::refuse_foreign_data(&mut store, setup).await?;
+    }
     machine::create_account(&mut store, setup).await;
     if is_fit(&store) {
         if !is_listed {

@@ -492,7 +492,7 @@ impl<'a> Setup<'a> {
         let ops = self.context.ops().await?;
         // An earlier run of this command may have taken the place already.
         if !self.node_files()?.0.exists() {
-            super::replace::refuse_takeover(&ops, node).await?;
+            super::replace::refuse_takeover_of_living(&ops, node).await?;
         }
         self.become_node(Some(node), Some(address), Predecessor::Replaced)
             .await?;
@@ -736,6 +736,9 @@ fn node_details(
     invitation: &Invitation,
 ) -> Result<JoinDetails, CommandError> {
     Ok(match config.map(AgentConfig::node).or(name) {
+        Some(name) if let Some(member) = config.and_then(AgentConfig::running_as) => {
+            JoinDetails::Running(name.clone(), member)
+        }
         Some(name) => match config.and_then(AgentConfig::joined_as) {
             Some(id) => JoinDetails::Returning(name.clone(), id),
             None => JoinDetails::Node(name.clone()),

@@ -99,6 +99,7 @@ pub(super) fn body(view: &ReceiptView) -> String {
         };
         lines.extend(labelled("old primary", [fenced].into_iter().chain(now)));
     }
+    lines.extend(labelled("set aside", view.set_aside.iter().cloned()));
     let candidates = account.considered.iter().zip(&view.considered);
     let candidates = candidates.map(|(one, named)| {
         let at = position(&one.position).filter(|_| one.position.history().is_some());
@@ -245,6 +246,7 @@ mod tests {
                 reason: Note::default(),
                 created: Revision(id),
                 modified: Revision(id),
+                replaced: None,
             })));
         }
         state
@@ -313,6 +315,7 @@ mod tests {
             stamp: Timestamp(951_782_399_999),
             reviewed: false,
             amended: false,
+            set_aside: None,
             returned: None,
         }
     }

@@ -71,36 +71,14 @@ pub(super) async fn invite(
         .map(|()| Exit::Ok)
 }
 
-/// Checks at the join that the old machine is still dead, and has no role.
-///
-/// The leader takes a node's new incarnation as proof that the processes of the last one have
-/// ended. That holds for a reboot, but not for another machine. So a primary must have been
-/// replaced first, with a true fence.
-pub(super) async fn refuse_takeover(ops: &Ops, node: &NodeName) -> Result<(), CommandError> {
+/// Checks at the join that the old machine is still dead.
+pub(super) async fn refuse_takeover_of_living(
+    ops: &Ops,
+    node: &NodeName,
+) -> Result<(), CommandError> {
     let again = "This machine's server has joined already. Run this command again to finish.";
-    refuse_living(ops, Some(node), None)
-        .await
-        .map_err(|why| why.and(again))?;
-    let kinds = [
-        RecordKind::Node,
-        RecordKind::Service,
-        RecordKind::Instance,
-        RecordKind::Assignment,
-    ];
-    let state = ops.state(&kinds, &[]).await?;
-    let id = find_node(&state, &node.into())?.id;
-    let must_move = |service: &&_| {
-        let primary = state.assignment(service).and_then(|now| now.primary);
-        primary.is_some_and(|primary| primary.node == id) && state.instances(service).count() > 1
-    };
-    let Some(service) = state.services_on(id).find(must_move) else {
-        return Ok(());
-    };
-    let what = format!(
-        "{node} is still the primary of {service}, and nothing proves that the old machine takes no writes. Run \
-         `tenure failover {service}` first"
-    );
-    Err(CommandError::new(OpsErrorKind::Refused, what).and(again))
+    let checked = refuse_living(ops, Some(node), None).await;
+    checked.map_err(|why| why.and(again))
 }
 
 /// A mistyped name would take a healthy machine out of a cluster that has just lost another.

@@ -33,10 +33,9 @@ pub enum ServiceCommand {
 After a failover, `tenure status` warns until an operator has reviewed it. Read the receipt first
 with `tenure receipts SERVICE`.
 
-To keep the primary from bouncing between machines, Tenure also limits automatic failovers for a
-while after each one (`anti_flap`). During that time it still replaces a primary whose process has
-crashed, if nothing is lost and the same node has not already failed as primary in that time.
-This command ends the limit early.
+To keep the primary from bouncing between machines, Tenure also pauses between automatic failovers.
+The pause begins at 1 s, and doubles with each failover up to `anti_flap`. This command ends the
+pause, and the next one is 1 s again.
 
 Example:
   tenure service review redis-server")]

@@ -31,6 +31,9 @@ pub enum JoinDetails {
     Node(NodeName),
     /// The name of a node, and the id that it had before its cluster was restored.
     Returning(NodeName, NodeId),
+    /// The name of a node whose agent has joined since this machine booted, and as which member.
+    /// The machine then gets a new key, and does not count as a replacement.
+    Running(NodeName, tenure_core::Member),
     /// The addresses of a server.
     Server {
         /// The server's address for other servers.
@@ -140,6 +143,10 @@ impl Invitation {
             JoinDetails::Invited => {}
             JoinDetails::Node(name) => request.node = name.into(),
             JoinDetails::Returning(name, was) => (request.node, request.was) = (name.into(), was.0),
+            JoinDetails::Running(name, member) => {
+                (request.node, request.was) = (name.into(), member.node.0);
+                request.running = Some(member.incarnation.0);
+            }
             JoinDetails::Server { raft, api } => {
                 (request.raft, request.api) = (raft.into(), api.into())
             }

@@ -65,6 +65,7 @@ mod tests {
             reason: Note::default(),
             created: Revision(1),
             modified: Revision(1),
+            replaced: None,
         };
         change(&mut node);
         Record::Node(Arc::new(node))

@@ -48,6 +48,10 @@ impl Link for Servers {
         self.contact.send_replace(Some(Instant::now()));
         Some(grant)
     }
+
+    fn is_replaced(&self) -> bool {
+        self.sessions.is_replaced()
+    }
 }
 
 /// What a node has once it has joined.

@@ -16,6 +16,7 @@ use serde::Serialize;
 use tenure_core::{
     Command, Created, Done, Epoch, Health, Mode, NodeId, NodeRef, Note, Period, Policy, Problem,
     RecordKind, Revision, Scope, ServiceName, State, Subject, Timestamp, Topology, TopologyPlan,
+    adoption,
     decision::{Blocker, Fact, PlanBlocker, PlanStep},
     limits::{BATCH_COMMANDS_MAX, RECEIPTS_PER_SERVICE_MAX},
     wording::{self, Worded},
@@ -296,13 +297,17 @@ impl Ops {
             let assignment = self.assignment(service).await?;
             let Some(primary) = assignment.primary else {
                 changed = true;
+                let given_up = match loss {
+                    DataLoss::Accept => self.with_foreign_data(service, node).await?,
+                    DataLoss::Refuse => Vec::new(),
+                };
                 let options = FailoverOptions {
                     to: Some(node.clone()),
                     accept_loss: loss == DataLoss::Accept,
                     ..FailoverOptions::default()
                 };
                 match self.client.admin().failover(service, options).await {
-                    Ok(_) => {}
+                    Ok(_) => self.rebuild_all(service, node, &given_up).await?,
                     Err(why) if is_too_early(&why) && Instant::now() < until => {
                         waiting(awaited_before_start(&why, service, node));
                     }
@@ -333,6 +338,41 @@ impl Ops {
             }
             sleep(LOOK_EVERY).await;
         }
+    }
+
+    /// The instances whose data a start on `first` gives up.
+    async fn with_foreign_data(
+        &self,
+        service: &ServiceName,
+        first: &NodeRef,
+    ) -> Result<Vec<NodeId>, Error> {
+        let state = self.service_state(service).await?;
+        let first = state.find_node(first).into_iter();
+        let foreign =
+            first.flat_map(|first| adoption::with_foreign_data(&state, service, first.id));
+        Ok(foreign.collect())
+    }
+
+    /// No agent overwrites foreign data without an order for its own instance. One that cannot take
+    /// the order keeps its data, and the findings of the start say so.
+    async fn rebuild_all(
+        &self,
+        service: &ServiceName,
+        from: &NodeRef,
+        replicas: &[NodeId],
+    ) -> Result<(), Error> {
+        for replica in replicas {
+            let options = ReseedOptions {
+                only: Some((*replica).into()),
+                ..ReseedOptions::default()
+            };
+            if let Err(why) = self.client.admin().reseed(service, from, options).await
+                && why.blocked().is_none()
+            {
+                return Err(why);
+            }
+        }
+        Ok(())
     }
 
     /// The findings that would keep a service from failing over.
@@ -690,6 +730,7 @@ fn is_too_early(why: &Error) -> bool {
             Blocker::NoSuchNode { .. }
                 | Blocker::NoInstance { .. }
                 | Blocker::NotRunning { .. }
+                | Blocker::FirstUnheard { .. }
                 | Blocker::FirstHasNonMembers { .. }
                 | Blocker::FirstIsUnhealthy {
                     health: Health::Starting,
@@ -712,6 +753,7 @@ fn needs_operator(problem: &Problem) -> bool {
         Problem::Paused { .. }
             | Problem::Unguarded(Blocker::TooFewLeft { .. })
             | Problem::DataReplaced { .. }
+            | Problem::DataSetAside { .. }
     )
 }
 
@@ -735,6 +777,9 @@ fn prevents_failover(finding: &FindingView, service: &ServiceName) -> bool {
 fn awaited_before_start(why: &Error, service: &ServiceName, node: &NodeRef) -> String {
     match why.blocked().and_then(|blocked| blocked.blocker) {
         Some(Blocker::FirstHasNonMembers { .. }) => format!("an agent on each replica of {node}"),
+        Some(Blocker::FirstUnheard { other, .. }) => {
+            format!("the agent on {other} to report whether {service} has data there")
+        }
         Some(Blocker::Busy { .. }) => "another change of the primary to end".to_owned(),
         Some(Blocker::NoQuorum | Blocker::NotLeading) | None => "Tenure's leader".to_owned(),
         Some(_) => format!("the agent on {node} to report that {service} is running"),

@@ -193,6 +193,8 @@ pub struct ReceiptView {
     pub other_writes: Option<String>,
     /// How the old primary returned; null until it has returned.
     pub returned: Option<ReturnedView>,
+    /// One sentence for each further instance whose data were set aside in this epoch.
+    pub set_aside: Vec<String>,
     /// The receipt as the cluster stores it.
     #[serde(skip)]
     pub record: Receipt,
@@ -303,6 +305,9 @@ impl ReceiptView {
                 sentence: returned.to_string(),
                 returned,
             }),
+            set_aside: (record.set_aside.iter().flatten())
+                .map(|(node, returned)| format!("{} {returned}.", node_name(state, *node)))
+                .collect(),
             record,
         }
     }

@@ -53,6 +53,8 @@ pub trait Link: Send {
     fn beat(&self, beat: Heartbeat);
     /// The next grant. May be cancelled and called again.
     fn grant(&mut self) -> impl Future<Output = Option<Grant>> + Send;
+    /// Whether a server of the cluster says that another machine has replaced this one.
+    fn is_replaced(&self) -> bool;
 }
 
 /// Saves the state that must outlive the process, in the background.
@@ -256,7 +258,11 @@ impl<L: Link, S: StateSaver> Runner<L, S> {
             // expired.
             let woke = clock::now();
             if woke >= due {
-                self.feed(woke, AgentInput::Tick);
+                let input = match self.link.is_replaced() {
+                    true => AgentInput::Replaced,
+                    false => AgentInput::Tick,
+                };
+                self.feed(woke, input);
             }
             if let Event::Wished(Control::Stop) = event {
                 return Ok(());

@@ -341,6 +341,10 @@ async fn a_maintenance_that_ends_by_a_restore_makes_no_data_trusted() {
 struct Generous(watch::Sender<u64>, watch::Receiver<u64>);
 
 impl Link for Generous {
+    fn is_replaced(&self) -> bool {
+        false
+    }
+
     fn beat(&self, beat: Heartbeat) {
         self.0.send_replace(beat.sequence);
     }

@@ -2,7 +2,7 @@
 
 use super::{route::Route, states::SessionStates};
 use crate::{
-    classify::sentence,
+    classify::{denied, sentence},
     servers::{ANSWER_BYTES_MAX, Connections, Server},
     shared::Shared,
 };
@@ -13,7 +13,7 @@ use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
-use tenure_core::{Endpoint, Grant, Heartbeat, Member, ServerId};
+use tenure_core::{Endpoint, Grant, Heartbeat, Member, ServerId, access::Denied};
 
 use tenure_proto::ParseError;
 use tenure_proto::net::Channel;
@@ -60,6 +60,13 @@ enum SessionEnd {
     Closed,
 }
 
+impl SessionEnd {
+    /// Only a server that TLS has shown to be one of this cluster's can have sent the refusal.
+    fn is_replacement(&self) -> bool {
+        matches!(self, Self::Transport(status) if denied(status) == Some(Denied::MachineReplaced))
+    }
+}
+
 /// The data that all sessions of a member share.
 #[derive(Clone)]
 pub(super) struct SessionTask {
@@ -76,13 +83,14 @@ pub(super) struct SessionTask {
 
 impl SessionTask {
     /// Records the state of the session with a server. Ignores a server that was removed.
-    fn note(&self, api: &Endpoint, server: Option<ServerId>, error: Option<String>) {
+    fn note(&self, api: &Endpoint, server: Option<ServerId>, end: Option<&SessionEnd>) {
         let mut attended = self.session_states.lock();
         if let Some(now) = attended.get_mut(api) {
             if let Some(before) = std::mem::replace(&mut now.server, server) {
                 self.route.lock().lost(before);
             }
-            now.error = error;
+            now.error = end.map(ToString::to_string);
+            now.is_replaced = end.is_some_and(SessionEnd::is_replacement);
         }
     }
 
@@ -93,7 +101,8 @@ impl SessionTask {
         let mut logged = String::new();
         loop {
             let began = Instant::now();
-            let why = self.stay_connected(&server, &api).await.to_string();
+            let end = self.stay_connected(&server, &api).await;
+            let why = end.to_string();
             self.connections.lock().remove(&api);
             if began.elapsed() >= LASTED {
                 pauses = PAUSES.build();
@@ -102,7 +111,7 @@ impl SessionTask {
                 tracing::info!(%api, %why, "not connected to this server; retrying");
                 logged.clone_from(&why);
             }
-            self.note(&api, None, Some(why));
+            self.note(&api, None, Some(&end));
             let pause = pauses.next().unwrap_or(PAUSE_LONGEST);
             tokio::time::sleep(self.shared.backoff.jittered(pause)).await;
         }

@@ -97,6 +97,14 @@ impl Sessions {
         self.grants.recv().await
     }
 
+    /// Whether a server has refused its latest session because an admin has given this node to
+    /// another machine. The node must then stop its primaries.
+    #[must_use]
+    pub fn is_replaced(&self) -> bool {
+        let sessions = self.session_states.lock();
+        sessions.values().any(|session| session.is_replaced)
+    }
+
     /// The state of the sessions, which other tasks can read too.
     #[must_use]
     pub fn session_states(&self) -> SessionStates {
@@ -260,6 +268,7 @@ impl Group {
                 api: api.clone(),
                 server: None,
                 error: Some("not connected yet".to_owned()),
+                is_replaced: false,
             };
             attended.insert(api.clone(), now);
             let session = self.attending.clone().attend(server.clone());

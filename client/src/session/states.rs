@@ -52,4 +52,6 @@ pub struct SessionState {
     pub server: Option<ServerId>,
     /// Why there is no session. None while the session is open.
     pub error: Option<String>,
+    /// Whether the server has refused the session because another machine has replaced this one.
+    pub is_replaced: bool,
 }

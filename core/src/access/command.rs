@@ -2,7 +2,7 @@
 //! id.
 
 use super::{Ca, Fingerprint, JoinTokenRecord, KeyEntry, Principal, Rights};
-use crate::{Endpoint, NodeId, NodeName, Revision, ServerId, ServiceName, Timestamp};
+use crate::{Endpoint, Incarnation, NodeId, NodeName, Revision, ServerId, ServiceName, Timestamp};
 use minicbor::{Decode, Encode};
 use std::collections::BTreeSet;
 
@@ -30,6 +30,9 @@ pub enum AccessCommand {
         #[n(3)] addresses: Option<(Endpoint, Endpoint)>,
         /// The id that the node has from an earlier era.
         #[n(4)] was: Option<NodeId>,
+        /// The incarnation with which that node has joined in the caller's present boot. It shows
+        /// that only the key is new, and not the machine.
+        #[n(5)] running: Option<Incarnation>,
     },
     /// Adds the next key of an identity that is still at the revision `expected`.
     #[n(6)] Renew { #[n(0)] of: Principal, #[n(1)] expected: Revision, #[n(2)] key: KeyEntry },
@@ -59,4 +62,11 @@ pub enum AccessCommand {
         /// The key.
         #[n(1)] key: KeyEntry,
     },
+}
+
+impl AccessCommand {
+    /// Whether the command has the field that needs feature level 2.
+    pub(crate) fn names_running_agent(&self) -> bool {
+        matches!(self, Self::Redeem { running, .. } if running.is_some())
+    }
 }

@@ -47,6 +47,8 @@ pub enum Denied {
     #[n(16)] StorageNodesOnly(#[n(0)] ServiceName),
     /// An ephemeral node cannot run this service, which has data or does not exist.
     #[n(17)] NotForEphemeralNodes(#[n(0)] ServiceName),
+    /// An admin has given the caller's node to another machine. Its agent fences its stores.
+    #[n(18)] MachineReplaced,
 }
 
 /// A finding about access.

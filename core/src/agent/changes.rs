@@ -17,7 +17,11 @@ impl AgentInput {
             | Self::Stored { service, .. }
             | Self::LeaseLapsed(service) => Some(service),
             Self::PledgeAsked { request, .. } => Some(&request.service),
-            Self::Granted(_) | Self::PledgeAnswered { .. } | Self::Leave | Self::Tick => None,
+            Self::Granted(_)
+            | Self::PledgeAnswered { .. }
+            | Self::Replaced
+            | Self::Leave
+            | Self::Tick => None,
         }
     }
 }

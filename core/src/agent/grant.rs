@@ -2,7 +2,7 @@
 //! directives say what each instance should be.
 
 use super::{Agent, AgentOutput, instance::Instance};
-use crate::recovery::Allegiance;
+use crate::recovery::{Allegiance, LeaderContact};
 use crate::{
     DesiredRole, Directive, Endpoint, Epoch, Grant, Member, Millis, Moment, NodeId, Pledger, lease,
 };
@@ -95,6 +95,30 @@ impl Agent {
         }
     }
 
+    /// Ends every role of a machine that was replaced. A primary without members needs no pledges,
+    /// and would otherwise serve for ever.
+    ///
+    /// R2: an agent that hears its own leader takes no such word from a restored copy of the log.
+    pub(super) fn replaced(&mut self) {
+        if self.contact.latest() == LeaderContact::Present {
+            return;
+        }
+        for instance in self.instances.values_mut() {
+            instance.forbid();
+            let directive = instance
+                .directive
+                .clone()
+                .filter(|_| instance.goal.is_some());
+            if let Some(directive) = directive {
+                let wanted = DesiredRole::Standby;
+                instance.set_directive(Some(Directive {
+                    wanted,
+                    ..directive
+                }));
+            }
+        }
+    }
+
     /// Forgets what the leaders of the earlier era have asked. A primary goes on by pledges until
     /// the roll call has ended.
     ///
@@ -158,6 +182,13 @@ impl Instance {
         match &directive.wanted {
             DesiredRole::Primary { members, .. } => {
                 self.lease.pledges.on_members(members.keys().copied());
+                let has_joined_again = |asked: &Member| {
+                    let now = members.get(&asked.node);
+                    now.is_some_and(|now| now.incarnation != asked.incarnation)
+                };
+                if self.lease.agents.keys().any(has_joined_again) {
+                    self.lease.pledges.on_new_member();
+                }
                 self.lease.pledgers = directive.leaseholder.and(self.whom_to_ask(members));
                 self.allow(allowed);
             }

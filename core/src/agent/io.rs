@@ -55,6 +55,9 @@ pub enum AgentInput {
         /// Whether that node pledged.
         pledged: bool,
     },
+    /// A server of the node's cluster has proven with its key that an admin has given the node to
+    /// another machine. A key that is merely refused is no such decision.
+    Replaced,
     /// The node is about to stop. Its roles must be handed over first.
     Leave,
     /// Time has passed.

@@ -235,6 +235,7 @@ impl Agent {
                     instance.lease.pledges.answered(request, from, pledged);
                 }
             }
+            AgentInput::Replaced => self.replaced(),
             AgentInput::Leave => self.leaving = self.leaving.max(Leaving::Asked),
             AgentInput::Tick => {}
         }

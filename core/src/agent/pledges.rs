@@ -106,12 +106,18 @@ impl Pledges {
     /// meanwhile.
     pub fn on_members(&mut self, mut members: impl Iterator<Item = NodeId>) {
         if members.any(|node| !self.pledgers.contains(&node)) {
-            *self = Self {
-                until: self.until,
-                uncovered_until: self.uncovered_until.max(self.until),
-                ..Self::default()
-            };
+            self.on_new_member();
         }
+    }
+
+    /// The same, for a member in a new incarnation. That may be another machine, which the pledges
+    /// of the former one do not bind.
+    pub fn on_new_member(&mut self) {
+        *self = Self {
+            until: self.until,
+            uncovered_until: self.uncovered_until.max(self.until),
+            ..Self::default()
+        };
     }
 
     /// Notes a granted lease. The leader waits for its end before a failover, whoever has pledged.

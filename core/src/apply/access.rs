@@ -32,12 +32,17 @@ pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessComma
             name,
             addresses,
             was,
+            running,
         } => redeem(
             change,
             now,
             invite,
             *key,
-            (name.as_ref(), *was),
+            JoiningNode {
+                name: name.as_ref(),
+                was: *was,
+                running: *running,
+            },
             addresses.as_ref(),
         ),
         AccessCommand::Readmit {
@@ -396,12 +401,20 @@ fn withdraw(change: &mut Change<'_>, is_void: impl Fn(&JoinTokenRecord) -> bool)
     }
 }
 
+/// What a machine says of itself when it uses a join token. See [`AccessCommand::Redeem`].
+#[derive(Clone, Copy)]
+struct JoiningNode<'a> {
+    name: Option<&'a NodeName>,
+    was: Option<NodeId>,
+    running: Option<Incarnation>,
+}
+
 fn redeem(
     change: &mut Change<'_>,
     now: Timestamp,
     id: &Fingerprint,
     key: KeyEntry,
-    node: (Option<&NodeName>, Option<NodeId>),
+    node: JoiningNode<'_>,
     addresses: Option<&(Endpoint, Endpoint)>,
 ) -> ApplyResult {
     let refused = |why| Reject::denied(Subject::Invite, why);
@@ -473,14 +486,14 @@ fn new_server(
 fn invited_node(
     change: &mut Change<'_>,
     invite: &JoinTokenRecord,
-    (asked, was): (Option<&NodeName>, Option<NodeId>),
+    joining: JoiningNode<'_>,
 ) -> Result<Principal, Reject> {
     let invited = invite
         .name
         .as_ref()
         .and_then(|name| NodeName::new(name.as_str()).ok());
     let nameless = || Reject::new(RejectCode::Invalid, Subject::Invite);
-    let name = asked.or(invited.as_ref()).ok_or_else(nameless)?;
+    let name = joining.name.or(invited.as_ref()).ok_or_else(nameless)?;
     let state = &*change.state;
     let known = state.find_node(&NodeRef::from(name)).map(|node| node.id);
     // A machine that chooses its own name must not take over another node, or get the data of other
@@ -505,7 +518,7 @@ fn invited_node(
     }
     // The node's agent runs on under its earlier id.
     let is_lost = |id: &NodeId| *id < state.era().node_floor() && !state.nodes.contains_key(id);
-    if let Some(node) = was.filter(is_lost) {
+    if let Some(node) = joining.was.filter(is_lost) {
         let incarnation = Incarnation(0);
         super::era::return_node(change, Member { node, incarnation }, name)?;
         return Ok(Principal::Node(node));
@@ -514,6 +527,8 @@ fn invited_node(
     if known.is_none() {
         node::add(change, name, None, &Attributes::default(), USUAL_WEIGHT)?;
     }
+    let running = joining.running.filter(|_| joining.was == Some(id));
+    super::replacement::on_new_key(change, id, running);
     Ok(Principal::Node(id))
 }
 

@@ -54,7 +54,8 @@ fn set_primary(
     let now = succeeded(change, name, succeeds)?;
     let node = present_node(change.state, to)?;
     let candidate = instance(change, name, node.id)?;
-    may_be_primary(change, &node, &candidate)?;
+    may_get_a_role(change, &node)?;
+    may_be_primary(&node, &candidate)?;
     if now.primary == Some(node.member()) {
         return Err(Reject::new(
             RejectCode::AlreadyPrimary,
@@ -93,6 +94,7 @@ fn set_primary(
         // The leader records both once an agent has looked at the store.
         identities: BTreeMap::new(),
         acks: 0,
+        bounds: crate::DataBounds::default(),
     };
     change.put(Record::Assignment(Arc::new(next)));
     Ok(Some(Created::Epoch(epoch)))
@@ -113,6 +115,10 @@ pub(super) fn may_get_a_role(change: &Change<'_>, node: &NodeRecord) -> Result<(
         return Err(Reject::new(RejectCode::NodeNotPlaceable, &node.name)
             .detail(Detail::Lifecycle(node.lifecycle)));
     }
+    is_not_pinned_down(change, node)
+}
+
+pub(super) fn is_not_pinned_down(change: &Change<'_>, node: &NodeRecord) -> Result<(), Reject> {
     if let Some(pin) = change.state.pins.get(&node.id)
         && pin.kind == PinKind::Down
     {
@@ -122,12 +128,7 @@ pub(super) fn may_get_a_role(change: &Change<'_>, node: &NodeRecord) -> Result<(
     Ok(())
 }
 
-pub(super) fn may_be_primary(
-    change: &Change<'_>,
-    node: &NodeRecord,
-    candidate: &Instance,
-) -> Result<(), Reject> {
-    may_get_a_role(change, node)?;
+pub(super) fn may_be_primary(node: &NodeRecord, candidate: &Instance) -> Result<(), Reject> {
     if candidate.preference == 0 {
         let subject = Subject::instance(&candidate.service, &node.name);
         return Err(Reject::new(RejectCode::NeverPrimary, subject));

@@ -246,6 +246,7 @@ fn add_lost(change: &mut Change<'_>, id: NodeId, name: &NodeName) -> Result<Node
             reason: Note::default(),
             created: modified,
             modified,
+            replaced: None,
         });
     };
     let state = &*change.state;

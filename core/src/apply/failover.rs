@@ -2,7 +2,7 @@
 
 use super::{
     ApplyResult,
-    assignment::{assignment, may_be_primary, succeeded},
+    assignment::{assignment, is_not_pinned_down, may_be_primary, may_get_a_role, succeeded},
     at_most,
     instance::instance,
     known_service, present_node, proof, unchanged,
@@ -58,12 +58,26 @@ pub(super) fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) 
             }
         }),
         Command::NoteReturn { service, returned } => {
+            let is_notable = match change.state.has_level(2) {
+                true => returned.has_extra_writes(),
+                false => returned.rejoin.shows_lost_writes(),
+            };
             on_receipt(change, service, returned.epoch, |receipt| {
-                receipt.amended |=
-                    receipt.returned.is_none() && returned.rejoin.shows_lost_writes();
+                receipt.amended |= receipt.returned.is_none() && is_notable;
                 receipt.returned = Some(returned.clone());
             })
         }
+        Command::NoteSetAside {
+            service,
+            node,
+            returned,
+        } => on_receipt(change, service, returned.epoch, |receipt| {
+            if receipt.has_room() && !receipt.tells_of(*node, returned) {
+                let all = receipt.set_aside.get_or_insert_default();
+                all.insert(*node, returned.clone());
+                receipt.amended = true;
+            }
+        }),
         Command::Review { service, epoch } => review(change, service, *epoch),
         other => unreachable!("{other:?} is not a command on receipts"),
     }
@@ -115,6 +129,7 @@ fn promote(
         reviewed: account.is_resignation() || account.completeness == Completeness::Kept,
         returned: None,
         amended: false,
+        set_aside: None,
     })));
     drop_oldest(change, name);
     if now.primary.is_some_and(|old| old.node != to.node) {
@@ -151,9 +166,14 @@ fn check_successor(
     if !is_stateless && now.primary.is_some_and(|primary| primary.node == node.id) {
         return Ok(());
     }
+    let has_failed = account.cause.is_failover() || account.cause == Cause::Operator;
+    match has_failed && change.state.is_last_choice(node) {
+        true => is_not_pinned_down(change, node)?,
+        false => may_get_a_role(change, node)?,
+    }
     match account.is_interim() {
-        true => super::assignment::may_get_a_role(change, node),
-        false => may_be_primary(change, node, &candidate),
+        true => Ok(()),
+        false => may_be_primary(node, &candidate),
     }
 }
 

@@ -115,6 +115,7 @@ fn event(state: &State, command: &Command) -> Option<Event> {
         | Command::NoteBackup { .. }
         | Command::CompleteReceipt { .. }
         | Command::NoteDelivered { .. }
+        | Command::NoteSetAside { .. }
         | Command::NoteReturn { .. } => return None,
     })
 }

@@ -2,9 +2,9 @@
 
 use super::{ApplyResult, known_service, node, present_node, unchanged, within_limit};
 use crate::{
-    Assignment, Command, Detail, Endpoint, Incarnation, Instance, Key, Member, NodeId, NodeRecord,
-    NodeRef, Record, Reject, RejectCode, Report, Revision, ServiceKind, ServiceName, State,
-    Subject, change::Change, copies::STORAGE_NODES_MAX, limits::INSTANCES_MAX,
+    Assignment, Command, DataBound, Detail, Endpoint, Incarnation, Instance, Key, Member, NodeId,
+    NodeRecord, NodeRef, Record, Reject, RejectCode, Report, Revision, ServiceKind, ServiceName,
+    State, Subject, change::Change, copies::STORAGE_NODES_MAX, limits::INSTANCES_MAX,
 };
 use std::sync::Arc;
 
@@ -170,6 +170,7 @@ pub(super) fn remove(
         if assignment.in_sync.contains(&node.id) || assignment.syncing.contains(&node.id) {
             leave_members(change, &assignment, node.id);
         }
+        remember_copy(change, &now);
     }
     super::copies::check_removal(change.state, name, &node)?;
     change.delete(&Key::StorageNode(name.clone(), node.id));
@@ -218,6 +219,33 @@ fn leave_members(change: &mut Change<'_>, now: &Assignment, node: NodeId) {
     next.identities.remove(&node);
     next.modified = change.revision;
     change.put(Record::Assignment(Arc::new(next)));
+}
+
+/// A removed instance still has its data. Without an entry in the bounds, removing it would let the
+/// others go on from older data, and no operator would have accepted that loss.
+fn remember_copy(change: &mut Change<'_>, removed: &Instance) {
+    let state = &*change.state;
+    let Some(now) = state.assignment(&removed.service) else {
+        return;
+    };
+    let may_have_writes = state.has_level(2)
+        && now.primary.is_some()
+        && removed.report.facts.from_agent
+        && !state.is_without_data(&removed.service);
+    let bound = now.bounds.0.get(&removed.node);
+    // The bound of a former machine says nothing about what the present one has received.
+    if may_have_writes && bound.is_none_or(|bound| bound.is_on_former_machine) {
+        let mut next = Assignment {
+            modified: change.revision,
+            ..Assignment::clone(now)
+        };
+        let unknown = DataBound {
+            is_on_former_machine: bound.is_some(),
+            ..DataBound::default()
+        };
+        next.bounds.0.insert(removed.node, unknown);
+        change.put(Record::Assignment(Arc::new(next)));
+    }
 }
 
 pub(super) fn instance(

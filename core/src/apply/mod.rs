@@ -16,6 +16,7 @@ mod instance;
 mod node;
 mod pin;
 pub(crate) mod proof;
+mod replacement;
 mod server;
 mod service;
 mod settings;
@@ -255,6 +256,7 @@ fn run(change: &mut Change<'_>, envelope: &Envelope, command: &Command) -> Apply
         | Command::VoidProposals { .. }
         | Command::CompleteReceipt { .. }
         | Command::NoteReturn { .. }
+        | Command::NoteSetAside { .. }
         | Command::Review { .. } => failover::run(change, envelope.stamp, command),
         Command::Copies { service, what } => copies::run(change, service, what),
         Command::BeginEra {

@@ -77,6 +77,7 @@ pub(super) fn add(
         reason: Note::default(),
         created: change.revision,
         modified: change.revision,
+        replaced: None,
     };
     change.put(Record::Node(Arc::new(node)));
     Ok(Some(Created::Node(id)))
@@ -131,6 +132,9 @@ fn join(change: &mut Change<'_>, wanted: &NodeRef, last: Incarnation) -> ApplyRe
     };
     if !now.member().has_joined() {
         hand_primaries_to(change, next.member());
+    }
+    if next.has_other_machine_than(now.incarnation) {
+        super::replacement::on_arrival(change, now.id);
     }
     put_if_other(change, &now, next);
     Ok(None)

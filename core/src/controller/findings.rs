@@ -234,16 +234,12 @@ impl<'a> Heard<'a> {
         Some(what.of(self.subject(), severity))
     }
 
-    /// Extra writes that an agent has set aside, unless a receipt tells of them.
+    /// Data that an agent has set aside, unless a receipt tells of them.
     fn replaced(&self, node: NodeId, status: &InstanceStatus) -> Option<Problem> {
-        let returned = status
-            .returned
-            .as_ref()
-            .filter(|returned| returned.rejoin.shows_lost_writes())?;
+        let returned = status.returned.as_ref();
+        let returned = returned.filter(|returned| returned.has_extra_writes())?;
         let receipt = self.ctx.state.receipt(&self.service.name, returned.epoch);
-        let is_reported = receipt
-            .and_then(|receipt| receipt.from)
-            .is_some_and(|from| from.node == node);
+        let is_reported = receipt.is_some_and(|receipt| receipt.tells_of(node, returned));
         let (node, tail) = (self.ctx.name_of(node), returned.tail.clone());
         (!is_reported).then_some(Problem::DataReplaced { node, tail })
     }

@@ -150,20 +150,31 @@ impl Reports {
         effects.propose(Proposal::Reports(keys), command);
     }
 
-    /// Notes in the receipt how the old primary has come back.
+    /// Notes in the receipt how the old primary has come back, and whose data were set aside.
     fn report_return(&mut self, ctx: Context<'_>, known: &MemberState, effects: &mut Effects) {
+        let node = known.member.node;
         for status in &known.beat.statuses {
             let Some(returned) = &status.returned else {
                 continue;
             };
             let receipt = ctx.state.receipt(&status.service, returned.epoch);
-            let open = receipt.filter(|receipt| receipt.returned.is_none());
-            let from = open.and_then(|receipt| receipt.from).map(|from| from.node);
-            if from == Some(known.member.node) && self.returning.insert(status.service.clone()) {
-                let command = Command::NoteReturn {
-                    service: status.service.clone(),
-                    returned: returned.clone(),
-                };
+            let Some(receipt) = receipt.filter(|receipt| !receipt.tells_of(node, returned)) else {
+                continue;
+            };
+            let (service, returned) = (status.service.clone(), returned.clone());
+            let is_old_primary = receipt.from.is_some_and(|from| from.node == node);
+            let command = if is_old_primary && receipt.returned.is_none() {
+                Command::NoteReturn { service, returned }
+            } else if returned.has_extra_writes() && receipt.has_room() && ctx.state.has_level(2) {
+                Command::NoteSetAside {
+                    service,
+                    node,
+                    returned,
+                }
+            } else {
+                continue;
+            };
+            if self.returning.insert(status.service.clone()) {
                 effects.propose(Proposal::Receipt(status.service.clone()), command);
             }
         }
@@ -217,6 +228,9 @@ fn to_be_logged<'a>(logged: &Report, report: &'a Report) -> Cow<'a, Report> {
     let mut report = Cow::Borrowed(report);
     if logged.facts.wrote_alone && !report.health.serves() {
         report.to_mut().facts.wrote_alone = true;
+    }
+    if report.facts.is_cut_short {
+        report.to_mut().facts.is_cut_short = false;
     }
     report
 }

@@ -107,6 +107,10 @@ pub enum Blocker {
     FirstIsUnhealthy { node: NodeName, health: Health, why: Note },
     /// The node named as first primary reports no writes, but `other` does.
     FirstIsEmpty { node: NodeName, other: NodeName },
+    /// The node named as first primary lacks data that `other` has.
+    FirstLacksData { node: NodeName, other: NodeName },
+    /// Nobody can tell whether `other` has data that the node named as first primary lacks.
+    FirstUnheard { node: NodeName, other: NodeName },
     /// The instance named as first primary still follows another, which may take writes.
     FirstFollows { node: NodeName },
     /// The data of the first primary, or of a replica, record epochs up to `epoch` from an earlier
@@ -117,8 +121,8 @@ pub enum Blocker {
     FirstHasNonMembers { node: NodeName, attached: u32, heard: u32 },
     /// A switchover needs a primary that serves.
     NotServing { service: ServiceName, node: NodeName },
-    /// No operator has reviewed the failover to `epoch`. `left` is the rest of the anti-flap
-    /// window.
+    /// No operator has reviewed the failover to `epoch`. `left` is the rest of the pause after
+    /// it.
     AntiFlap { service: ServiceName, epoch: Epoch, left: Millis },
     /// A program keeps failing. Its next start comes `pause` after its last one.
     CrashLoop { service: ServiceName, crashes: u32, pause: Millis },
@@ -196,6 +200,8 @@ impl Blocker {
             | Self::NotRebuilt { .. }
             | Self::NotRunning { .. }
             | Self::FirstIsEmpty { .. }
+            | Self::FirstLacksData { .. }
+            | Self::FirstUnheard { .. }
             | Self::FirstFollows { .. }
             | Self::FirstHasEpochs { .. }
             | Self::FirstHasNonMembers { .. }
@@ -243,6 +249,9 @@ pub enum ProofGap {
     /// The old primary has restarted, and the best survivor is known only once these members are
     /// back too.
     NotAllBack { missing: Vec<Missing> },
+    /// All members are back, but `best` is not shown to have all that the copies on these nodes may
+    /// have. They were dropped or removed, or their machines were replaced.
+    CopyAway { nodes: Vec<NodeName>, best: NodeName },
     /// All members are back, but more of those that keep their data on disk are empty than a crash
     /// can explain.
     ReturnedEmpty { nodes: Vec<NodeName> },

@@ -58,6 +58,8 @@ pub enum Evidence {
     #[n(18)] ProgramFailed { #[n(0)] node: NodeName, #[n(1)] note: Note },
     /// The attempts to promote the primary have failed for `lasted`. `note` quotes its agent.
     #[n(19)] NotPromoted { #[n(0)] node: NodeName, #[n(1)] lasted: Millis, #[n(2)] note: Note },
+    /// Another machine has joined in the place of the primary's.
+    #[n(20)] Replaced { #[n(0)] node: NodeName },
 }
 
 impl From<Unknown> for Evidence {

@@ -4,7 +4,7 @@
 //! [`choose`] takes the first [`Ground`](crate::Ground) that applies: a proof by the replicas, a
 //! proof by the old primary's identity, the best survivor, and then a permission. [`answers`]
 //! orders the candidates by their data, [`restarted`] has the two grounds that need the old
-//! primary, and [`gap`] says why there is none.
+//! primary, [`absent`] finds the copies that may have more, and [`gap`] says why there is none.
 //!
 //! # The proof by the replicas
 //!
@@ -19,18 +19,20 @@
 //! (`core/src/apply/proof.rs`). A test tries every combination from a table of answers for up to
 //! four replicas, and compares both results with what the replicas really contain.
 
+mod absent;
 mod answers;
 mod gap;
 mod restarted;
 
 use crate::{
-    Assignment, Comparison, Completeness, Considered, DataId, Epoch, NodeId, NodeName, Permission,
-    Position, PrimaryPolicy, TestWrite, Zone,
+    Assignment, Comparison, Completeness, Considered, DataId, Epoch, Lifecycle, NodeId, NodeName,
+    Permission, Position, PrimaryPolicy, TestWrite, Zone,
     decision::{Blocker, Excluded, PassedOver},
     limits::PROOF_ANSWERS_MAX,
 };
 use answers::Answer;
-use std::{cmp::Reverse, collections::BTreeSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// An instance that could take over.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,6 +64,12 @@ pub struct Candidate {
     pub data: Option<DataId>,
     /// Whether its store keeps nothing on disk.
     pub is_volatile: bool,
+    /// Whether its store has restarted from a file to which it had failed to write.
+    pub is_cut_short: bool,
+    /// Whether an agent has ever reported it. Otherwise it has received nothing.
+    pub has_reported: bool,
+    /// Whether its node has the lock for patching, which makes it the last choice.
+    pub is_locked: bool,
     /// The latest epoch in which it has failed as primary, if that was a short while ago.
     pub failed_in: Option<Epoch>,
     /// Why it may not take over. None if it may.
@@ -69,6 +77,15 @@ pub struct Candidate {
 }
 
 impl Candidate {
+    /// Why it may not take over while another can.
+    pub(crate) fn unfit_or_locked(&self) -> Option<PassedOver> {
+        let lifecycle = Lifecycle::Patching;
+        let locked = self
+            .is_locked
+            .then_some(PassedOver::NodeNotActive { lifecycle });
+        locked.or_else(|| self.unfit.clone())
+    }
+
     fn is_running(&self) -> bool {
         let is_away = matches!(
             self.unfit,
@@ -134,6 +151,8 @@ pub struct FailoverInput<'a> {
     pub permission: Permission,
     /// All instances but the old primary, and that too if its store has restarted.
     pub candidates: Vec<Candidate>,
+    /// The names of the nodes whose instances were removed, but still have a bound.
+    pub removed: BTreeMap<NodeId, NodeName>,
 }
 
 impl FailoverInput<'_> {
@@ -164,18 +183,43 @@ pub struct FailoverDecision {
     pub considered: Vec<Considered>,
     /// The nodes that hold exactly what the chosen one holds, itself included.
     pub equals: BTreeSet<NodeId>,
+    /// The absent copies that are no members, and may have more than the chosen one.
+    pub uncovered: BTreeSet<NodeId>,
 }
 
 /// Chooses the new primary, or says why no instance may take over. Data come first, then pins and
-/// policy, then zone, recent failures, preference and name.
+/// policy, then the lock for patching, zone, recent failures, preference and name.
 ///
 /// # Errors
 /// The blocker, if no candidate has a ground. Later answers may change that.
 pub fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Blocker> {
+    let among_all = || choose_among_fit(input);
+    if !input.candidates.iter().any(|candidate| candidate.is_locked) {
+        return among_all();
+    }
+    // A locked machine may reboot at any moment. So it takes over only to end a block or a loss.
+    let mut unlocked = input.clone();
+    for candidate in &mut unlocked.candidates {
+        candidate.unfit = candidate.unfit_or_locked();
+    }
+    let Ok(without) = choose_among_fit(&unlocked) else {
+        return among_all();
+    };
+    let is_better = |with: &FailoverDecision| {
+        !without.completeness.is_lossless()
+            && (with.completeness.is_lossless() || !without.equals.contains(&with.to))
+    };
+    Ok(among_all().ok().filter(is_better).unwrap_or(without))
+}
+
+fn choose_among_fit(input: &FailoverInput<'_>) -> Result<FailoverDecision, Blocker> {
     let answers = answers::ranked(input);
     let may_take_over = |answer: &&Answer<'_>| {
         let candidate = answer.candidate;
-        candidate.unfit.is_none() && input.only.is_none_or(|only| only == candidate.node)
+        let is_wanted = input
+            .only
+            .map_or(!answer.is_outsider, |only| only == candidate.node);
+        candidate.unfit.is_none() && is_wanted
     };
     let eligible = || answers.iter().filter(may_take_over);
     let Some(best) = eligible().next() else {
@@ -204,6 +248,9 @@ pub fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Blocker> {
         old_primary: input.primary.clone(),
         considered: considered(input, &answers, chosen),
         equals: equals.map(|answer| answer.candidate.node).collect(),
+        uncovered: absent::uncovered(input, chosen)
+            .map(|copy| copy.node)
+            .collect(),
     })
 }
 
@@ -227,10 +274,7 @@ fn ground<'a>(
     };
     let best_survivor = || {
         let best = old_primary.and(each().next())?;
-        let has_all_that_survived = input.candidates.iter().all(Candidate::is_back)
-            && answers
-                .iter()
-                .all(|other| best.position.covers(&other.position));
+        let has_all_that_survived = restarted::has_all_that_survived(input, answers, best);
         restarted::obstacle(input, answers, best)
             .is_none()
             .then_some((
@@ -280,7 +324,11 @@ fn allowed_loss(input: &FailoverInput<'_>, chosen: &Answer<'_>) -> Option<Comple
 }
 
 fn no_candidate(input: &FailoverInput<'_>) -> Blocker {
-    let why = |candidate: &Candidate| candidate.unfit.clone().unwrap_or(PassedOver::NoAnswer);
+    let why = |candidate: &Candidate| match &candidate.unfit {
+        Some(why) => why.clone(),
+        None if candidate.answered => PassedOver::OtherHistory,
+        None => PassedOver::NoAnswer,
+    };
     let mut candidates = input.candidates.iter();
     let Some(node) = input.only else {
         let one = |candidate: &Candidate| Excluded {

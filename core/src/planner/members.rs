@@ -2,7 +2,9 @@
 //! P3 of `docs/concepts/protocol.md`. The leader decides when a step is due
 //! (`core/src/controller/service/membership.rs`).
 
-use crate::{Assignment, DataId, DataIdentity, Membership, NodeId, Position, Revision};
+use crate::{
+    Assignment, DataBound, DataId, DataIdentity, Membership, NodeId, Position, Revision, TestWrite,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What the leader has heard of an instance.
@@ -143,6 +145,57 @@ impl MemberChanges<'_> {
     pub fn lower(&self, acks: u32) -> Option<Membership> {
         let next = self.assignment.membership();
         (acks < next.acks).then_some(Membership { acks, ..next })
+    }
+
+    /// The copies that are no members and receive nothing, but have no bound yet. `instances` are
+    /// the nodes that have one now.
+    #[must_use]
+    pub fn unbounded(&self, instances: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let bounds = &self.assignment.bounds;
+        let is_absent = |node: &NodeId| !self.assignment.is_member(*node) && !self.follows(*node);
+        let absent = instances.iter().copied().filter(is_absent);
+        let copies = absent.chain(bounds.0.keys().copied());
+        copies.filter(|node| !bounds.is_known(*node)).collect()
+    }
+
+    /// Bounds those copies by a barrier. The primary must have read `test_write` after the barrier.
+    #[must_use]
+    pub fn bound(
+        &self,
+        instances: &BTreeSet<NodeId>,
+        barrier: MemberBarrier<'_>,
+        test_write: Option<TestWrite>,
+    ) -> Option<Membership> {
+        let mut next = self.assignment.membership();
+        for node in self.unbounded(instances) {
+            let bound: &mut DataBound = next.bounds.0.entry(node).or_default();
+            (bound.position, bound.test_write) = (barrier.position.clone(), test_write);
+        }
+        self.if_other(next)
+    }
+
+    /// Forgets the bounds of the readers that receive writes again. Removed instances would pile
+    /// up, so it also forgets one of those if the bound of another lies beyond its own.
+    #[must_use]
+    pub fn unbound(&self, instances: &BTreeSet<NodeId>) -> Option<Membership> {
+        let mut next = self.assignment.membership();
+        let all = self.assignment.bounds.0.iter();
+        let removed = all.filter(|(node, _)| !instances.contains(node));
+        let is_surpassed = |own: &DataBound| {
+            let covers = |a: &DataBound, b: &DataBound| b.is_covered_by(&a.position, a.test_write);
+            (removed.clone()).any(|(_, other)| covers(other, own) && !covers(own, other))
+        };
+        next.bounds
+            .0
+            .retain(|node, bound| match instances.contains(node) {
+                true => self.assignment.is_member(*node) || !self.follows(*node),
+                false => !is_surpassed(bound),
+            });
+        self.if_other(next)
+    }
+
+    fn follows(&self, node: NodeId) -> bool {
+        self.heard.get(&node).is_some_and(|heard| heard.follows)
     }
 
     fn add_syncing(&self, next: &mut Membership, node: NodeId, primary: &Position) {

@@ -2,5 +2,6 @@
 
 pub(crate) mod balance;
 pub(crate) mod failover;
+pub(crate) mod first;
 pub(crate) mod members;
 pub mod topology;

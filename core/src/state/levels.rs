@@ -3,6 +3,12 @@
 use crate::{AgentFacts, NodeId, State};
 
 impl State {
+    /// Whether the cluster has been finalized to this feature level, or was founded with it.
+    #[must_use]
+    pub fn has_level(&self, level: u32) -> bool {
+        self.settings().feature_level >= level
+    }
+
     /// What a node's agent last said about itself. One of its instances carries that.
     #[must_use]
     pub fn of_agent(&self, node: NodeId) -> Option<&AgentFacts> {

@@ -1,6 +1,6 @@
 //! Where things are: which server shares a node's machine, and which nodes share a zone.
 
-use crate::{Endpoint, NodeId, NodeRecord, ServerId, ServerRecord, State, Zone};
+use crate::{Endpoint, Lifecycle, NodeId, NodeRecord, ServerId, ServerRecord, State, Zone};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl NodeRecord {
@@ -15,6 +15,13 @@ impl State {
     pub fn patch_lock_holder(&self) -> Option<&NodeRecord> {
         let mut nodes = self.nodes().values().map(AsRef::as_ref);
         nodes.find(|node: &&NodeRecord| node.lifecycle.has_patch_lock())
+    }
+
+    /// Whether a node is being patched, so that it gets a role only from a failover without a
+    /// better choice. At feature level 1 it gets none.
+    #[must_use]
+    pub fn is_last_choice(&self, node: &NodeRecord) -> bool {
+        node.lifecycle == Lifecycle::Patching && self.has_level(2)
     }
 
     /// The node on a server's machine: the one with [`NodeRecord::SERVER_LABEL`], or else the one

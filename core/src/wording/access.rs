@@ -22,6 +22,11 @@ impl fmt::Display for Denied {
                 f,
                 "its key was replaced, so this credentials file is an old copy or was stolen. {JOIN}"
             ),
+            Self::MachineReplaced => write!(
+                f,
+                "an admin has replaced this machine by another, so its databases take no more writes. Save any data \
+                 that you need from it, and switch it off"
+            ),
             Self::Revoked => write!(f, "an admin has revoked it. {JOIN}"),
             Self::Removed => write!(f, "it was removed from the cluster"),
             Self::Ended { until, .. } if *until == crate::access::Identity::EXPIRED => {

@@ -60,6 +60,7 @@ impl Blocker {
                 | ProofGap::NotComparable { .. }
                 | ProofGap::AheadButUnfit { .. }
                 | ProofGap::NotAllBack { .. }
+                | ProofGap::CopyAway { .. }
                 | ProofGap::ReturnedEmpty { .. }
                 | ProofGap::Restarted { .. } => {
                     format!("{LOOK}; `tenure explain {service}` shows the state of each.")
@@ -212,8 +213,7 @@ impl Blocker {
             Self::NotProven {
                 gap, storm: true, ..
             } => format!(
-                "Many nodes were lost at once, or the service has only just failed over, so for now Tenure allows no \
-                 loss in any mode. {gap}"
+                "Many nodes were lost at once, so for now Tenure allows no loss in any mode. {gap}"
             ),
             Self::MayHaveMore { best, awaited, .. } => format!(
                 "{} may be about to return with newer data than {best} has, so Tenure waits for a while.",
@@ -258,6 +258,12 @@ impl Blocker {
             ),
             Self::FirstIsEmpty { node, other } => format!(
                 "{node} is empty, but {other} has data. As a replica of {node}, {other} would lose that data."
+            ),
+            Self::FirstLacksData { node, other } => format!(
+                "{other} has data that did not come from {node}. As a replica of {node}, it would lose that data."
+            ),
+            Self::FirstUnheard { node, other } => format!(
+                "The database on {other} is not running, or its agent is silent, so it may have data that {node} lacks."
             ),
             Self::FirstHasEpochs { node, epoch } => format!(
                 "The data of {node} record epoch {epoch:#} of an earlier cluster or service, which Tenure would confuse with its own."
@@ -351,8 +357,9 @@ fn advice(blocker: &Blocker) -> Option<String> {
             "Start the agents of its instances, or remove it if it has none.".to_owned()
         }
         Blocker::RollCall { missing, .. } => format!(
-            "Start the agent on {}. If nothing runs there any more, run `tenure recover`.",
-            listed(missing)
+            "Start the agent on {}. If that machine is gone, run `tenure recover{}`.",
+            listed(missing),
+            gone_options(missing)
         ),
         Blocker::NotThatKind { .. } => "`tenure service list` shows all services.".to_owned(),
         Blocker::NoPrimary { service }
@@ -407,6 +414,12 @@ fn advice(blocker: &Blocker) -> Option<String> {
         Blocker::NotRunning { .. } => "Start both, and try again.".to_owned(),
         Blocker::FirstIsEmpty { other, .. } => {
             format!("Start on {other} instead. Only if you do not need its data, add --accept-loss.")
+        }
+        Blocker::FirstLacksData { other, .. } => {
+            format!("Check that {other} belongs to this service. Only if you do not need its data, add --accept-loss.")
+        }
+        Blocker::FirstUnheard { other, .. } => {
+            format!("Start both on {other}. Only if you do not need its data, add --accept-loss.")
         }
         Blocker::FirstHasEpochs { .. } => {
             "If no other cluster manages them, drop the schema `tenure` on the primary only, and let the replicas catch up.".to_owned()
@@ -464,6 +477,15 @@ pub(super) fn unguarded(who: impl Display, blocker: &Blocker) -> String {
     )
 }
 
+/// The options of `tenure recover` that declare these nodes gone. The command finds a gone node by
+/// itself only if nothing answers at its address, where a new machine may be waiting by now.
+pub(super) fn gone_options(nodes: &[NodeName]) -> String {
+    let options = nodes
+        .iter()
+        .map(|node| [" --gone ", node.as_str()].concat());
+    options.collect()
+}
+
 /// The command that ends the pause of a cluster, service or node.
 pub(super) fn resume(scope: &Subject) -> String {
     if let Subject::Service(name) = scope {
@@ -488,6 +510,12 @@ fn after_gap(service: &ServiceName, gap: &ProofGap) -> String {
         return format!(
             "Save its latest writes if you need them. Then choose a replica with \
              `tenure service reseed {service} --from NODE`."
+        );
+    }
+    if let ProofGap::CopyAway { best, .. } = gap {
+        return format!(
+            "Bring that data back with its agent, and the failover goes on by itself. To give it up, run `tenure \
+             service reseed {service} --from {best}`, which first shows what you would lose."
         );
     }
     let code = runbook::of_gap(gap);
@@ -592,6 +620,11 @@ impl Display for ProofGap {
                 f,
                 "The old primary has restarted, and {}, so it is not known yet which instance has the most data.",
                 unusable(missing)
+            ),
+            Self::CopyAway { nodes, best } => write!(
+                f,
+                "{best} has restarted or is behind, and may lack acknowledged writes that {} had when last seen.",
+                listed(nodes)
             ),
             Self::ReturnedEmpty { nodes } => write!(
                 f,

@@ -274,6 +274,16 @@ impl Display for Finding {
                  warning.",
                 quoted(tail)
             ),
+            Problem::DataSetAside {
+                service,
+                node,
+                tail,
+            } => write!(
+                f,
+                "{service} on {node} had data that the primary may not have, and its agent has replaced it with a copy \
+                 of the primary.{} Decide whether you need that data, then run `tenure service review {service}`.",
+                quoted(tail)
+            ),
             Problem::Paused { until: end, reason } => write!(
                 f,
                 "Automatic failover and repair are paused for {subject} {} (\"{reason}\"). When the work is done, run \
@@ -375,6 +385,11 @@ impl Display for Finding {
                 f,
                 "Tenure's {subject} does not answer at {api}. Start it, and do not stop another server until it is back."
             ),
+            Problem::TimersDiffer { own, leader } => write!(
+                f,
+                "Tenure's {subject} has an election_max of {own}, but the leader has {leader}. The shorter one \
+                 counts, which can cause needless elections. Give all servers the same [timing] in server.toml."
+            ),
             Problem::NoLinkTo(other) => write!(
                 f,
                 "Tenure's {subject} cannot reach the Raft port of server {other}, although both are running. Check the \
@@ -465,8 +480,9 @@ impl Display for Finding {
             Problem::AwaitsAgents { silent } => write!(
                 f,
                 "The restored server has not taken over yet, because it has not heard from {}. Start the agents \
-                 there. If those machines are gone, run `tenure recover`.",
-                super::listed(silent)
+                 there. If those machines are gone, run `tenure recover{}`.",
+                super::listed(silent),
+                blocker::gone_options(silent)
             ),
             Problem::EraUnproven(crate::Era(era)) => write!(
                 f,

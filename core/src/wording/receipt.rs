@@ -34,6 +34,7 @@ impl Display for Evidence {
                 f,
                 "{node} has rebooted or joined again since it became primary (incarnation {incarnation:#}, was {primary_in:#})"
             ),
+            Self::Replaced { node } => write!(f, "another machine has joined as {node}"),
             Self::Exited { service, node } => {
                 write!(f, "the agent of {node} saw {service} exit")
             }
@@ -256,7 +257,7 @@ impl Display for FenceProof {
 impl Display for Completeness {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Self::First => write!(f, "There were no earlier writes to keep."),
+            Self::First => write!(f, "The service begins with the data of this instance."),
             Self::Stateless => write!(f, "The service has no data to lose."),
             Self::Kept => write!(
                 f,
@@ -277,14 +278,15 @@ impl Display for Completeness {
                 has_all_that_survived: true,
             } => write!(
                 f,
-                "The restarts may have lost the latest writes, but nothing that survived on any instance was lost."
+                "The restarts may have lost the latest writes, so deleted data may be back. But nothing that survived \
+                 on any instance was lost."
             ),
             Self::BestSurvivor {
                 has_all_that_survived: false,
             } => write!(
                 f,
-                "All members were back, and the new primary had the most data. Their positions do not show more, \
-                 so it is unknown whether writes were lost."
+                "The restarts may have lost acknowledged writes, so deleted data may be back. The new primary seemed \
+                 to have the latest data, but the positions do not show that it has all that survived."
             ),
             Self::Unknown => write!(
                 f,

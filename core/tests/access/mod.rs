@@ -1,6 +1,7 @@
 //! The rules of access, and the commands on identities.
 
 mod ephemeral;
+mod replacement;
 mod table;
 
 use crate::fixture::{World, add_instance, add_node, endpoint, envelope, join, node_name, service};
@@ -63,6 +64,7 @@ fn invite(number: u8, role: AccessRole, name: &str, services: &[&str]) -> JoinTo
 fn redeem(invite: u8, with: u8, name: Option<&str>) -> Access {
     Access::Redeem {
         was: None,
+        running: None,
         invite: hash(invite),
         key: key(with),
         name: name.map(node_name),
@@ -249,6 +251,7 @@ fn invites_are_void_without_their_author_and_must_fit_their_role() {
     }
     let as_server = |invite, port| Access::Redeem {
         was: None,
+        running: None,
         invite: hash(invite),
         key: key(9),
         name: None,

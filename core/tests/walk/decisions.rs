@@ -77,6 +77,7 @@ impl Generator<'_> {
             in_sync,
             syncing,
             acks,
+            bounds: Default::default(),
         }
     }
 

@@ -71,6 +71,7 @@ impl TryFrom<v1::Assignment> for Assignment {
             lease_limit: wire.lease_limit.map(lease_limit).unwrap_or_default(),
             identities: identities(wire.identities, identity)?,
             acks: wire.acks,
+            bounds: tenure_core::DataBounds::default(),
         })
     }
 }

@@ -96,7 +96,7 @@ fn kind(asked: &Command) -> Result<Kind, NotOnWire> {
         Command::VoidProposals { .. } => Err(NotOnWire("the command that voids proposals")),
         Command::CompleteReceipt { .. } => Err(NotOnWire("the command that completes a receipt")),
         Command::NoteDelivered { .. } => Err(NotOnWire("the command that notes a delivery")),
-        Command::NoteReturn { .. } => Err(NotOnWire("the command that notes a return")),
+        Command::NoteReturn { .. } | Command::NoteSetAside { .. } => Err(NotOnWire("the command that notes a return")),
         Command::BeginEra { succeeds, above, primaries } => Ok(begin_era(*succeeds, *above, *primaries)),
         Command::ConfirmRecovery { era, assurances, back } => Ok(confirm_recovery(*era, assurances, back)),
         Command::Adopt { .. } | Command::TakeOver { .. } =>

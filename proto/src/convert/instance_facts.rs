@@ -57,6 +57,7 @@ impl TryFrom<v1::InstanceFacts> for InstanceFacts {
             resigned: facts.resigned,
             from_agent: facts.from_agent,
             is_volatile: facts.is_volatile,
+            is_cut_short: facts.is_cut_short,
             acks_max: facts.acks_max,
             is_database: facts.is_database,
             opt_out: facts.opt_out.map(|opt_out| match opt_out {
@@ -140,6 +141,7 @@ impl From<&InstanceFacts> for v1::InstanceFacts {
             resigned: facts.resigned,
             from_agent: facts.from_agent,
             is_volatile: facts.is_volatile,
+            is_cut_short: facts.is_cut_short,
             acks_max: facts.acks_max,
             is_database: facts.is_database,
             opt_out: facts.opt_out.map(|opt_out| match opt_out {

@@ -104,6 +104,7 @@ impl TryFrom<v1::Node> for NodeRecord {
             reason: field::note("reason", &wire.reason)?,
             created: Revision(wire.created),
             modified: Revision(wire.modified),
+            replaced: None,
         })
     }
 }

@@ -8,10 +8,11 @@ use super::{
 };
 use crate::{ParseError, v1};
 use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
 use tenure_core::{
-    Account, Cause, Completeness, Considered, Epoch, FenceProof, Millis, Phase, Receipt, Timeline,
-    Timestamp,
-    limits::{CONSIDERED_MAX, EVIDENCE_MAX},
+    Account, Cause, Completeness, Considered, Epoch, FenceProof, Millis, NodeId, Phase, Receipt,
+    Returned, Timeline, Timestamp,
+    limits::{CONSIDERED_MAX, EVIDENCE_MAX, IN_SYNC_MAX},
     wording::Unknown,
 };
 
@@ -196,6 +197,17 @@ fn timeline_to_wire(timeline: &Timeline) -> v1::receipt::Timeline {
     wire
 }
 
+fn set_aside(
+    wire: Vec<v1::receipt::SetAside>,
+) -> Result<Option<BTreeMap<NodeId, Returned>>, ParseError> {
+    let one = |place: &str, wire: v1::receipt::SetAside| {
+        let returned = field::message(".returned", wire.returned)?;
+        Ok((node_id(place, wire.node)?, returned))
+    };
+    let all = field::list("set_aside", wire, IN_SYNC_MAX, one)?;
+    Ok((!all.is_empty()).then(|| all.into_iter().collect()))
+}
+
 impl TryFrom<v1::Receipt> for Receipt {
     type Error = ParseError;
 
@@ -218,6 +230,7 @@ impl TryFrom<v1::Receipt> for Receipt {
             reviewed: wire.reviewed,
             amended: wire.amended,
             returned: field::optional("returned", wire.returned)?,
+            set_aside: set_aside(wire.set_aside)?,
         })
     }
 }
@@ -241,6 +254,12 @@ impl From<&Receipt> for v1::Receipt {
             amended: receipt.amended,
             old_primary: position_to_wire(&account.old_primary),
             returned: receipt.returned.as_ref().map(Into::into),
+            set_aside: (receipt.set_aside.iter().flatten())
+                .map(|(node, returned)| v1::receipt::SetAside {
+                    node: node.0,
+                    returned: Some(returned.into()),
+                })
+                .collect(),
         }
     }
 }

@@ -123,6 +123,9 @@ pub struct HelloResponse {
     /// Set if the caller was retired and has left the Raft membership. The value is the lineage of this server's log.
     #[prost(uint64, optional, tag = "10")]
     pub removed_from: ::core::option::Option<u64>,
+    /// For how long this server gives no vote after a leader's message. Absent from version 0.3.0.
+    #[prost(uint64, optional, tag = "11")]
+    pub election_max_ms: ::core::option::Option<u64>,
 }
 /// What the leader records for the whole cluster.
 #[derive(Clone, PartialEq, ::prost::Message)]

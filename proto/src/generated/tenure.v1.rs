@@ -271,6 +271,9 @@ pub struct InstanceFacts {
     /// Its driver controls a database, which `tenure service leave` can give back.
     #[prost(bool, tag = "30")]
     pub is_database: bool,
+    /// The store has restarted from a file to which it had failed to write. Only heartbeats carry this.
+    #[prost(bool, tag = "40")]
+    pub is_cut_short: bool,
     /// The setting behind never_primary. Absent if the instance's data are the reason.
     #[prost(oneof = "instance_facts::OptOut", tags = "20, 21")]
     pub opt_out: ::core::option::Option<instance_facts::OptOut>,
@@ -806,7 +809,7 @@ pub mod completeness {
         /// The old primary has restarted with all its data, and is the new primary too.
         #[prost(bool, tag = "7")]
         Kept(bool),
-        /// Restarts have left no proof. Every member has answered, and the new primary has the most data.
+        /// Restarts have left no proof. Every member has answered, and none is known to have later data.
         #[prost(message, tag = "8")]
         BestSurvivor(BestSurvivor),
     }
@@ -843,15 +846,25 @@ pub struct Receipt {
     /// How the old primary returned. Absent until then.
     #[prost(message, optional, tag = "13")]
     pub returned: ::core::option::Option<Returned>,
-    /// The old primary returned with extra writes, and no operator has reviewed the receipt since.
+    /// The old primary or another instance had data set aside, and no operator has reviewed the receipt since.
     #[prost(bool, tag = "14")]
     pub amended: bool,
     /// The old primary's latest position. In a switchover, this is its position after the fence.
     #[prost(message, optional, tag = "15")]
     pub old_primary: ::core::option::Option<Position>,
+    /// The data that agents have set aside in this epoch, beyond those in `returned`.
+    #[prost(message, repeated, tag = "16")]
+    pub set_aside: ::prost::alloc::vec::Vec<receipt::SetAside>,
 }
 /// Nested message and enum types in `Receipt`.
 pub mod receipt {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct SetAside {
+        #[prost(uint64, tag = "1")]
+        pub node: u64,
+        #[prost(message, optional, tag = "2")]
+        pub returned: ::core::option::Option<super::Returned>,
+    }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Considered {
         #[prost(uint64, tag = "1")]
@@ -8372,6 +8385,10 @@ pub struct EnrolRequest {
     /// The id that a node had before its cluster was restored. 0 for none.
     #[prost(uint64, tag = "6")]
     pub was: u64,
+    /// The incarnation with which that node has joined since the caller's machine booted. Without it, the join replaces
+    /// the node's machine.
+    #[prost(uint64, optional, tag = "7")]
+    pub running: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SponsorRequest {

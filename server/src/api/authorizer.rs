@@ -160,7 +160,15 @@ impl Authorizer {
     fn judge(&self, caller: &Caller, who: &Presented, ask: Option<Ask<'_>>) -> Result<(), Denied> {
         let now = clock::wall();
         let allowed = self.consensus.reader().read(|state| {
-            state.identify(&who.principal, &who.key, now)?;
+            let known = state.identify(&who.principal, &who.key, now);
+            // A clone that renews the key makes it unknown too, and must not get the original fenced.
+            if known == Err(Denied::UnknownKey)
+                && who.vouched
+                && state.is_key_of_former_machine(&who.principal, who.since)
+            {
+                return Err(Denied::MachineReplaced);
+            }
+            known?;
             caller
                 .name
                 .get_or_init(|| state.subject(&who.principal).to_string());

@@ -1,5 +1,6 @@
 //! Duties of the leader that do not concern roles:
 //!
+//! - It gives a new cluster its feature level.
 //! - It records servers and their data directories.
 //! - It completes interrupted changes of the group.
 //! - It ends the pins, pauses, join tokens and users whose time is over.
@@ -82,7 +83,7 @@ fn commands(
     servers: &[group::PeerStatus],
     ends: &Ends,
 ) -> Vec<Command> {
-    let mut due = Vec::new();
+    let mut due = Vec::from_iter(founding_level(consensus, state, servers));
     for known in servers {
         let peer = &known.peer;
         match state.servers().get(&peer.id) {
@@ -105,6 +106,19 @@ fn commands(
     }
     due.extend(ends.due(state, clock::wall()));
     due
+}
+
+/// A new cluster has no older version to go back to, so it begins at the highest level of its
+/// founders. The default level cannot do that, because older logs are applied from it too.
+fn founding_level(
+    consensus: &Consensus,
+    state: &State,
+    servers: &[group::PeerStatus],
+) -> Option<Command> {
+    let level = |known: &group::PeerStatus| consensus.links().level(known.peer.id.0);
+    let from = state.settings().feature_level;
+    let to = servers.iter().filter_map(level).min()?;
+    (state.servers().is_empty() && to > from).then_some(Command::RaiseFeatureLevel { from, to })
 }
 
 fn bind(consensus: &Consensus, id: ServerId) -> Option<Command> {

@@ -4,7 +4,7 @@
 //! which term, and when a quorum last acknowledged it.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -20,7 +20,7 @@ pub(crate) struct LeaderStatus {
     /// The term in which this server leads.
     pub(crate) term: u64,
     /// When the leader *sent* the latest append that a quorum has acknowledged in this term. None
-    /// before the first.
+    /// before the first. It is earlier if a voter has a shorter `election_max` than this server.
     pub(crate) quorum: Option<Instant>,
     /// When the servers that elected it last heard an earlier leader. None if they could not tell.
     pub(crate) leaderless_since: Option<Instant>,
@@ -79,7 +79,8 @@ impl Consensus {
             // A single voter needs no acknowledgement, and no other server can be elected.
             Some(now)
         } else {
-            acknowledged.and_then(|at| now.checked_sub(at.into_inner().elapsed()))
+            let age = acknowledged.map(|at| at.into_inner().elapsed() + self.lease_excess(&voters));
+            age.and_then(|age| now.checked_sub(age))
         };
         Some(LeaderStatus {
             term,
@@ -93,6 +94,17 @@ impl Consensus {
                 .map(Into::into),
             voters,
         })
+    }
+
+    /// By how much this server's Raft lease exceeds the shortest among the voters. That voter could
+    /// elect another leader so much sooner, and the new leader would wait only for its own.
+    fn lease_excess(&self, voters: &BTreeSet<ServerId>) -> Duration {
+        let peers = &self.links().peers;
+        let leases = voters
+            .iter()
+            .filter_map(|voter| peers.raft_lease_of(voter.0));
+        let own = peers.raft_lease();
+        own.saturating_sub(leases.min().unwrap_or(own))
     }
 
     /// Waits until the driver of the controller grants nothing more in the present term.

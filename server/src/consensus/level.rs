@@ -1,5 +1,5 @@
-//! Which feature level the cluster could use. Only an operator raises it, because that ends the way
-//! back.
+//! Which feature level the cluster could use. After the founding, only an operator raises it,
+//! because that ends the way back.
 
 use tenure_core::{Command, Reject, ServerStatus, State};
 

@@ -60,6 +60,10 @@ pub(crate) struct Peers {
     backoff: Backoff,
     /// Counts links that came up.
     ups: watch::Sender<u64>,
+    /// This server's `election_max`.
+    raft_lease: Duration,
+    /// That of each other server, by its latest answer to a hello.
+    raft_leases: Mutex<BTreeMap<u64, Duration>>,
     /// Until this moment the server neither votes nor asks for votes.
     quiet_until: Instant,
     /// Whether this server has asked every other server for the position that it has seen of this
@@ -110,6 +114,8 @@ impl Peers {
             led_at: Mutex::new(Instant::now()),
             leaderless: Mutex::default(),
             ups: watch::Sender::new(0),
+            raft_lease: quiet,
+            raft_leases: Mutex::default(),
             quiet_until: Instant::now() + quiet,
             holds: Default::default(),
             logged: Mutex::default(),
@@ -147,6 +153,17 @@ impl Peers {
 
     pub(crate) fn id(&self) -> u64 {
         self.id
+    }
+
+    /// This server's `election_max`.
+    pub(crate) fn raft_lease(&self) -> Duration {
+        self.raft_lease
+    }
+
+    /// Another server's `election_max`. A server acknowledges nothing before it has answered a
+    /// hello, so this is None only for one that does not count yet, or is too old to say it.
+    pub(crate) fn raft_lease_of(&self, server: u64) -> Option<Duration> {
+        self.raft_leases.lock().get(&server).copied()
     }
 
     /// Whether this server has just started, and neither votes nor asks for votes.
@@ -247,6 +264,7 @@ impl Peers {
             feature_level: Settings::FEATURE_LEVEL_SUPPORTED,
             reached: Some(self.rollback.reached()),
             seen: self.rollback.seen(asker),
+            election_max_ms: u64::try_from(self.raft_lease.as_millis()).ok(),
         }
     }
 
@@ -329,6 +347,9 @@ impl Peers {
         self.rollback
             .sees(target, directory_id, answer.reached.as_ref());
         self.seen.lock().insert(target, directory_id);
+        let raft_lease = answer.election_max_ms.map(Duration::from_millis);
+        let known = raft_lease.map(|lease| (target, lease));
+        self.raft_leases.lock().extend(known);
         Ok(Hello {
             formed: answer.formed,
             known_directory_id: parse_directory_id(&answer.known_directory_id),

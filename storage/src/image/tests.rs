@@ -89,6 +89,7 @@ fn node(id: u64, weight: u32) -> Record {
         reason: Note::default(),
         created: Revision(1),
         modified: Revision(1),
+        replaced: None,
     }))
 }
 

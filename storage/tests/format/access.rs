@@ -8,8 +8,8 @@ use tenure_core::access::{
     Principal, Rights,
 };
 use tenure_core::{
-    ClientId, ClientRecord, Command, Created, Detail, Done, Endpoint, Epoch, LogIndex, Millis,
-    NodeId, Outcome, Record, Reject, RejectCode, Revision, ServerId, Subject, Timestamp,
+    ClientId, ClientRecord, Command, Created, Detail, Done, Endpoint, Epoch, Incarnation, LogIndex,
+    Millis, NodeId, Outcome, Record, Reject, RejectCode, Revision, ServerId, Subject, Timestamp,
 };
 
 const HASH: Fingerprint = Fingerprint([1; 32]);
@@ -56,7 +56,8 @@ pub fn commands() -> Vec<(&'static str, Command)> {
         ("bind key", AccessCommand::BindServer { id: ServerId(2), key: KEY }),
         ("invite", AccessCommand::Invite(invite())),
         ("withdraw", AccessCommand::Withdraw(HASH)),
-        ("redeem", AccessCommand::Redeem { was: None, invite: HASH, key: KEY, name: "a".parse().ok(), addresses }),
+        ("redeem", AccessCommand::Redeem { was: None, invite: HASH, key: KEY, name: "a".parse().ok(), addresses, running: None }),
+        ("redeem on the same machine", AccessCommand::Redeem { was: Some(NodeId(3)), invite: HASH, key: KEY, name: None, addresses: None, running: Some(Incarnation(2)) }),
         ("renew key", AccessCommand::Renew { of: of(), expected, key: KEY }),
         ("confirm key", AccessCommand::Confirm { of: of(), key: HASH }),
         ("readmit", AccessCommand::Readmit { of: of(), predecessor: HASH, key: KEY }),

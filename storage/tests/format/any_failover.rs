@@ -176,6 +176,7 @@ pub fn receipt() -> impl Strategy<Value = Receipt> {
             reviewed,
             amended: returned.is_some(),
             returned,
+            set_aside: None,
         },
     )
 }
@@ -217,6 +218,7 @@ fn members() -> impl Strategy<Value = Membership> {
             syncing,
             identities,
             acks,
+            bounds: Default::default(),
         })
 }
 

@@ -49,6 +49,7 @@ fn members() -> Membership {
         syncing: [NodeId(1)].into(),
         identities: [(NodeId(300), DataId(1 << 50).into()), (NodeId(1), foreign)].into(),
         acks: 1,
+        bounds: Default::default(),
     }
 }
 
@@ -145,7 +146,80 @@ pub fn commands() -> Vec<(&'static str, Command)> {
     };
     all.extend(names.into_iter().zip(accounts().into_iter().map(promote)));
     all.extend(commands_on_receipts());
+    all.extend(commands_of_level_2());
     all
+}
+
+fn bounds() -> DataBounds {
+    let bound = DataBound {
+        position: Position::at(HistoryId::of_epoch(Epoch(7)), 900),
+        test_write: Some(TestWrite {
+            epoch: Epoch(7),
+            number: 31,
+        }),
+        is_on_former_machine: true,
+    };
+    DataBounds([(NodeId(4), bound), (NodeId(5), DataBound::default())].into())
+}
+
+fn set_aside() -> Returned {
+    Returned {
+        epoch: Epoch(7),
+        rejoin: Rejoin::NotCompared,
+        tail: note("saved in all.rdb"),
+    }
+}
+
+fn commands_of_level_2() -> [(&'static str, Command); 2] {
+    let bounded = Command::SetMembers {
+        service: name(),
+        epoch: Epoch(7),
+        expected: Revision(20),
+        members: Membership {
+            bounds: bounds(),
+            ..members()
+        },
+    };
+    let noted = Command::NoteSetAside {
+        service: name(),
+        node: NodeId(2),
+        returned: set_aside(),
+    };
+    [("SetMembers with bounds", bounded), ("NoteSetAside", noted)]
+}
+
+/// A record with each field that feature level 2 has added.
+fn records_of_level_2() -> [Record; 3] {
+    let assignment = Assignment {
+        bounds: bounds(),
+        ..Assignment::vacant(service("bounded"), Revision(8))
+    };
+    let receipt = Receipt {
+        epoch: Epoch(70),
+        set_aside: Some([(NodeId(2), set_aside())].into()),
+        ..receipts().remove(1)
+    };
+    let node = NodeRecord {
+        id: NodeId(301),
+        name: "replaced".parse().expect("a name"),
+        zone: None,
+        labels: Attributes::default(),
+        weight: 1,
+        lifecycle: Lifecycle::Active,
+        incarnation: Incarnation(5),
+        reason: note(""),
+        created: Revision(3),
+        modified: Revision(8),
+        replaced: Some(Replacement {
+            at: Revision(7),
+            last: Incarnation(4),
+        }),
+    };
+    [
+        Record::Assignment(Arc::new(assignment)),
+        Record::Receipt(Arc::new(receipt)),
+        Record::Node(Arc::new(node)),
+    ]
 }
 
 fn commands_on_automation() -> Vec<(&'static str, Command)> {
@@ -288,6 +362,7 @@ pub fn records() -> Vec<Record> {
     }
     let receipts = receipts().into_iter().map(Arc::new);
     all.extend(receipts.map(Record::Receipt));
+    all.extend(records_of_level_2());
     all
 }
 
@@ -309,6 +384,7 @@ pub fn receipts() -> Vec<Receipt> {
                 rejoin: Rejoin::Identical,
                 tail: note(""),
             }),
+            set_aside: None,
         }
     };
     (1..).zip(accounts()).map(receipt).collect()

@@ -94,6 +94,7 @@ pub fn report() -> Report {
                 feature_level: 1,
                 pledges: Endpoint::new("db:7403").ok(),
             }),
+            is_cut_short: false,
         },
     }
 }
@@ -471,6 +472,7 @@ pub fn records() -> Vec<Record> {
             reason: note("new disks"),
             created,
             modified,
+            replaced: None,
         })),
         Record::Service(Arc::new(Service {
             name: service("redis-server"),

@@ -89,6 +89,7 @@ fn a_world() -> Vec<Command> {
                 .map(|node| (NodeId(node), DataId(node).into()))
                 .collect(),
             acks: 0,
+            bounds: Default::default(),
         },
         account: account(),
         reason: note("first"),

@@ -5,6 +5,7 @@
 //! of each step, and `report.rs` the observation. After each call, the caller saves the
 //! [notes](Memory::notes) and carries out the [effects](Memory::take_effects).
 
+mod disk;
 mod reading;
 pub(crate) mod report;
 mod resync;
@@ -25,6 +26,7 @@ use crate::facts::members::Members;
 use crate::facts::notes::{Notes, Rebuild};
 use crate::facts::received::Received;
 use crate::facts::{Facts, Pause, Paused, PlanSettings};
+use disk::DiskWatch;
 use resync::Resync;
 use stream::StreamWatch;
 
@@ -50,6 +52,7 @@ pub(crate) struct Memory {
     paused: Option<(Pause, Moment)>,
     /// Until when Redis may hold the test write back on purpose, which is no stall.
     quiet_until: Option<Moment>,
+    disk: DiskWatch,
     resync: Resync,
     stream: StreamWatch,
     old_clients: OldClients,
@@ -108,6 +111,7 @@ impl Memory {
             has_observed: false,
             has_just_started: false,
             contact: Contact::Lost,
+            disk: DiskWatch::default(),
             received: notes.received.clone(),
             members: None,
             replicas_read_at: None,
@@ -211,6 +215,8 @@ impl Memory {
     fn give_up_data(&mut self) {
         self.received.forget();
         self.notes.runs.give_up();
+        self.notes.is_test_write_saved = false;
+        self.disk.note_other_data();
     }
 
     /// Hears that the leader's fence is about to be sent.

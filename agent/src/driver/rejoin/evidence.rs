@@ -86,10 +86,16 @@ pub enum OwnData {
         /// Whether the primary also has writes that the instance lacks.
         lacks_writes: bool,
     },
-    /// Nothing shows whether the primary has all of its writes.
+    /// The data are the service's own, but nothing shows whether the primary has all of their
+    /// writes. Only an instance that has had a role in the service can have such data.
     NotCompared {
         /// Continues "because". It must be the same at each attempt, so that the journal can count
         /// the attempts.
+        why: String,
+    },
+    /// Nothing shows that the data have come from this service. They may be another application's.
+    Foreign {
+        /// Continues "because".
         why: String,
     },
     /// The data are what a replacement has left, and that is unfinished or has failed the driver's

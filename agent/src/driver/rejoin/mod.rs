@@ -2,13 +2,14 @@
 //!
 //! A former primary may return with writes that its successor lacks, and a replica may have been
 //! restored or written to. Following the primary destroys those writes. So every driver asks
-//! [`decide`] before it attaches an instance, and that keeps promise 11: **nothing is overwritten
-//! unless it is covered, kept, or given up by an operator.**
+//! [`decide`] before it attaches an instance, and that keeps promise 11: **data that the primary
+//! covers are overwritten, data that have forked from the service's own history are set aside first,
+//! and all other data need an operator.**
 //!
 //! | Stage | The driver says | The machine answers |
 //! |---|---|---|
 //! | 1. Is the goal current? | [`GoalAge`] | wait, if the primary has gone on to a later epoch |
-//! | 2. Compare | [`OwnData`] | data that are empty or covered need nothing more |
+//! | 2. Compare | [`OwnData`] | data that are empty or covered need nothing more, and foreign data block |
 //! | 3. Set aside | [`SetAside`] | other data must be examined and saved first |
 //! | 4. Block or replace | `on_diverged`, [`RejoinMethod`], [`Acknowledging`] | block, ask to leave the members, or go on with a [`RejoinPermission`] |
 //! | 5. Verify | [`OwnData::BadCopy`] | a replacement that is unfinished or wrong is made again, as a copy |
@@ -74,12 +75,15 @@ pub fn decide(evidence: &RejoinEvidence<'_>) -> RejoinDecision {
     }
     if evidence.is_ordered {
         let result = Comparison::new(Rejoin::NotCompared, wording::copied(wording::ORDERED));
-        // The operator knows of the loss, so only a receipt needs to hear of it.
+        // The operator knows of the loss. But the receipt of a former primary waits for this answer.
         let result = evidence.was_primary.then_some(result);
         return permit(evidence, &RejoinMethod::copy(wording::ORDERED), result);
     }
     match &evidence.data {
         OwnData::LostByPrimary { finding } => RejoinDecision::Block(finding.clone()),
+        OwnData::Foreign { why } => {
+            RejoinDecision::Block(needs_operator(&wording::foreign(evidence, why)))
+        }
         // An empty instance has nothing that an operator could want to inspect.
         OwnData::Empty => {
             let result = Comparison::new(Rejoin::Behind, wording::NO_DATA);

@@ -79,11 +79,7 @@ impl RejoinPermission {
     /// waits during maintenance. An attach belongs to a change of role.
     pub fn plan<Step>(self, step: impl FnOnce(RejoinPermit) -> Step) -> Planned<Step> {
         let kind = self.intent.map_or(StepKind::Role, StepKind::Destructive);
-        // Such data raise no alarm, and only a former primary has a receipt that names the file.
-        let result = self.permit.result.as_ref();
-        let unknown = result.filter(|result| result.rejoin == Rejoin::NotCompared);
-        let notice = unknown.map(|result| result.remark.clone());
-        Planned::new(kind, step(self.permit)).telling(notice)
+        Planned::new(kind, step(self.permit))
     }
 }
 

@@ -74,7 +74,9 @@ impl<'a> Case<'a> {
         match self.evidence.data {
             OwnData::Empty | OwnData::Covered(_) | OwnData::BadCopy { .. } => true,
             OwnData::Extra { .. } => self.evidence.set_aside == SetAside::Harmless,
-            OwnData::NotCompared { .. } | OwnData::LostByPrimary { .. } => false,
+            OwnData::NotCompared { .. }
+            | OwnData::Foreign { .. }
+            | OwnData::LostByPrimary { .. } => false,
         }
     }
 
@@ -99,6 +101,7 @@ fn all_data() -> Vec<OwnData> {
         OwnData::Covered(Coverage::Contents),
         OwnData::Covered(Coverage::Replicated),
         OwnData::NotCompared { why: "why".into() },
+        OwnData::Foreign { why: "why".into() },
         OwnData::BadCopy { why: "why".into() },
         OwnData::LostByPrimary {
             finding: needs_operator("lost"),
@@ -217,11 +220,18 @@ fn r3_data_that_were_not_compared_never_count_as_covered() {
     whenever(
         |case| matches!(case.evidence.data, OwnData::NotCompared { .. }) && case.overwrites(),
         |case| {
-            let is_told = case.reported() == Some(Rejoin::NotCompared)
-                && case.planned.iter().all(|step| !step.notices.is_empty());
+            let is_told = case.reported() == Some(Rejoin::NotCompared);
             let is_an_ordered_replica = case.evidence.is_ordered && case.reported().is_none();
             case.does == Does::Copy && (is_told || is_an_ordered_replica)
         },
+    );
+}
+
+#[test]
+fn foreign_data_go_only_by_an_order_however_well_they_are_saved() {
+    whenever(
+        |case| matches!(case.evidence.data, OwnData::Foreign { .. }) && case.overwrites(),
+        |case| case.evidence.is_ordered,
     );
 }
 

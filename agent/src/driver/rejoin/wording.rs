@@ -49,6 +49,11 @@ pub(super) fn not_compared(evidence: &RejoinEvidence<'_>, why: &str) -> String {
     )
 }
 
+pub(super) fn foreign(evidence: &RejoinEvidence<'_>, why: &str) -> String {
+    let RejoinEvidence { here, primary, .. } = evidence;
+    format!("{here} keeps its data and does not replicate from {primary}, because {why}")
+}
+
 pub(super) fn needs_copy(why: &str) -> String {
     format!("this instance needs a copy of all data, because {why}")
 }

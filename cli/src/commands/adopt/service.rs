@@ -7,11 +7,12 @@
 use super::{AdoptArgs, Setup, Store, find};
 use crate::{agent, agent_file::AgentFile, commands::check::Checked, exit::CommandError};
 use std::net::SocketAddr;
-use tenure_agent::driver::PowerCutLoss;
+use tenure_agent::driver::{InspectionFinding, PowerCutLoss};
 use tenure_client::ops::{DataLoss, Ops, values};
 use tenure_core::adoption::{AdoptionProgress, AdoptionStep};
 use tenure_core::{
-    Command, Mode, NodeName, Policy, PrimaryPolicy, Problem, ServiceName, Severity, State, wording,
+    Command, Mode, NodeName, Policy, PrimaryPolicy, Problem, RecordKind, ServiceName, Severity,
+    State, wording,
 };
 
 pub(super) async fn hand_over(
@@ -145,6 +146,38 @@ fn commands_for_admin(store: &Store, policy: &str, node: &NodeName) -> Vec<Strin
         commands.push(format!("  tenure service start {service} --on {node}"));
     }
     commands
+}
+
+/// Refuses a database whose data have nothing in common with the primary of its service. Its agent
+/// would keep them, but would stop the writes of the application to which they belong.
+pub(super) async fn refuse_foreign_data(
+    store: &mut Store,
+    setup: &Setup<'_>,
+) -> Result<(), CommandError> {
+    if store.found.data.history().is_none() {
+        return Ok(());
+    }
+    let (ops, service) = (setup.context.ops().await?, &store.service);
+    let kinds = [
+        RecordKind::Node,
+        RecordKind::Instance,
+        RecordKind::Assignment,
+    ];
+    let state = ops.state(&kinds, std::slice::from_ref(service)).await?;
+    let primary = state.assignment(service).and_then(|now| now.primary);
+    let primary = primary.and_then(|primary| state.instance(service, primary.node));
+    if let Some(primary) =
+        primary.filter(|primary| store.found.data.is_unrelated_to(&primary.report.position))
+    {
+        store.found.lacks.push(InspectionFinding::critical(format!(
+            "it has data that did not come from {}, the primary of {service}, and would lose them as a replica. \
+             If it belongs to another application, run `tenure adopt --port {} --service NAME`. Otherwise save what \
+             you need, and empty it",
+            primary.endpoint,
+            store.address.port()
+        )));
+    }
+    Ok(())
 }
 
 /// Adds the service, and lets this node run it.

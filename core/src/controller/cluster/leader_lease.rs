@@ -6,7 +6,8 @@
 //! message from the leader, it votes for no other server during the *Raft lease*, which equals the
 //! longest election timeout. A server that has restarted does not vote for the same length of time.
 //! The leader therefore grants leases only while the last acknowledgement from a quorum is younger
-//! than the Raft lease.
+//! than the Raft lease. If a voter has a shorter one, the leader's server makes each
+//! acknowledgement older by the difference (`server/src/consensus/leadership.rs`).
 //!
 //! # The leases of earlier leaders
 //!
@@ -151,17 +152,22 @@ impl LeaderLease {
         self.may_grant(ctx) && self.hears(ctx)
     }
 
-    /// Whether this leader may grant leases, since no other leader can have been elected yet. After
-    /// a restore, the agents must also have accepted its log.
+    /// Whether this leader may grant leases. After a restore, the agents must first have accepted
+    /// its log.
+    pub fn may_grant(&self, ctx: Context<'_>) -> bool {
+        self.has_quorum(ctx) && !ctx.state.awaits_agents()
+    }
+
+    /// Whether no other leader can have been elected yet.
     ///
     /// A follower gives no vote within one Raft lease of its leader's last message. The same holds
     /// after the follower's own start. The quorum's acknowledgement counts from when the leader
     /// sent its message.
-    pub fn may_grant(&self, ctx: Context<'_>) -> bool {
+    pub fn has_quorum(&self, ctx: Context<'_>) -> bool {
         let drift = ctx.automation().drift_permille;
         let drift = ctx.server.raft_lease.0.saturating_mul(drift.into()) / 1_000;
         let sure = ctx.server.raft_lease.minus(Millis(drift.saturating_add(5)));
-        self.quorum.is_some_and(|at| ctx.now < at.after(sure)) && !ctx.state.awaits_agents()
+        self.quorum.is_some_and(|at| ctx.now < at.after(sure))
     }
 
     /// Whether a majority of the voters relays heartbeats to this leader now. Only then does a

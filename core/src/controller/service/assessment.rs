@@ -6,6 +6,7 @@
 //! |---|---|---|
 //! | exited | The agent saw the process exit, or the data have a new identity. | at once |
 //! | node lost | Neither the leader nor a majority of the servers receives heartbeats, and the instance responds to no replica. | when the lease has expired (1 s) |
+//! | node lost | Another machine has joined in the place of the primary's. | at once |
 //! | agent lost | The heartbeats have stopped in the same way, but the instance still responds to a replica. | after `agent_grace` (10 s) |
 //! | stuck | A real write makes no progress for 2 s, and no replica advances. | by switchover, or by failover if that fails |
 //! | stuck | The same, and the instance *hangs*: it responds neither to its agent nor to a replica. | after these 2 s, during which its lease runs out |
@@ -27,7 +28,8 @@ use super::{View, observed::Observed};
 use crate::controller::cluster::MemberState;
 use crate::decision::{Blocker, Evidence};
 use crate::{
-    Cause, FenceProof, Health, InstanceStatus, Member, Millis, Moment, Presence, PrimaryState,
+    Cause, FenceProof, Health, InstanceStatus, Member, Millis, Moment, NodeId, Presence,
+    PrimaryState,
 };
 
 /// The leader's judgement on a primary.
@@ -47,6 +49,9 @@ pub(super) fn judge(view: &View<'_>, observed: &Observed, cut_off: CutOff) -> As
     let Some(primary) = view.assignment.primary else {
         return Assessment::Fine;
     };
+    if view.is_primary_replaced() {
+        return replaced(view, observed, primary);
+    }
     if let Some(assessment) = rebooted(view, observed, primary) {
         return assessment;
     }
@@ -64,8 +69,21 @@ pub(super) fn judge(view: &View<'_>, observed: &Observed, cut_off: CutOff) -> As
         .unwrap_or(Assessment::Fine)
 }
 
-/// The primary's node has joined again as a new incarnation. No process of the old incarnation is
-/// left.
+/// Another machine has joined as the primary's node. The old one gets no grant any more, but nobody
+/// has seen it stop. So the failover needs a fence proof like that for any silent primary.
+fn replaced(view: &View<'_>, observed: &Observed, primary: Member) -> Assessment {
+    let node = view.ctx.name_of(primary.node);
+    let last_heard = view.primary().map(|known| known.heard_at);
+    Assessment::Failed(Failed {
+        cause: Cause::NodeLost,
+        base: last_heard.or(observed.failed_since).unwrap_or(view.now),
+        fence: None,
+        evidence: vec![Evidence::Replaced { node }],
+    })
+}
+
+/// The primary's machine has joined again as a new incarnation. No process of the old incarnation
+/// is left.
 fn rebooted(view: &View<'_>, observed: &Observed, primary: Member) -> Option<Assessment> {
     let current = view
         .ctx
@@ -252,13 +270,16 @@ fn ended(view: &View<'_>, primary: Member) -> Option<Assessment> {
 /// Promise 2: the end of a lease does not stop an instance that only its agent can stop. So another
 /// instance must have found that it does not answer, and none that it does.
 pub(super) fn stops_with_its_lease(view: &View<'_>) -> Result<(), Blocker> {
-    let Some(primary) = view
-        .primary_node()
-        .filter(|_| view.primary_says(|facts| facts.needs_agent))
-    else {
+    // After a replacement, the reports and the address are those of the new machine.
+    let is_replaced = view.is_primary_replaced();
+    let needs_agent = |node: &NodeId| match is_replaced {
+        true => (view.instance(*node)).is_some_and(|instance| instance.report.facts.needs_agent),
+        false => view.primary_says(|facts| facts.needs_agent),
+    };
+    let Some(primary) = view.primary_node().filter(needs_agent) else {
         return Ok(());
     };
-    if view.is_primary_missed() {
+    if view.is_primary_missed() && !is_replaced {
         return Ok(());
     }
     let (service, node) = (view.name.clone(), view.ctx.name_of(primary));

@@ -34,6 +34,8 @@ pub(super) fn input<'a>(
 ) -> FailoverInput<'a> {
     let one = |node| candidate(view, node, survey_id, initiator);
     let receipt = view.ctx.state.receipt(view.name, view.assignment.epoch);
+    let bounded = view.assignment.bounds.0.keys();
+    let removed = bounded.filter(|node| view.instance(**node).is_none());
     FailoverInput {
         assignment: view.assignment,
         policy: view.policy,
@@ -50,6 +52,9 @@ pub(super) fn input<'a>(
         intended: None,
         permission: view.policy.mode.permission(),
         candidates: view.candidates().filter_map(one).collect(),
+        removed: removed
+            .map(|node| (*node, view.ctx.name_of(*node)))
+            .collect(),
     }
 }
 
@@ -87,8 +92,7 @@ pub(super) fn for_switchover(
         // A node that leaves must hand the role on at once. Two such nodes would pass it back and
         // forth.
         let unfit = candidate
-            .unfit
-            .clone()
+            .unfit_or_locked()
             .or(candidate.leaves.then_some(PassedOver::Leaving))
             .or((!in_sync).then_some(PassedOver::NotInSync));
         match unfit.or((!view.is_linked(candidate.node)).then_some(PassedOver::NotLinked)) {
@@ -136,8 +140,10 @@ fn candidate(
     // fenced in vain.
     let can_answer = survey_id.is_some() || status.is_some_and(InstanceStatus::has_process);
     let facts = status.map(|status| &status.report.facts);
+    let known = facts.unwrap_or(&instance.report.facts);
     let version = facts.and_then(|facts| facts.version.as_ref());
     let barred = forbidden(view, record, initiator).or_else(|| replicas::opt_out(view, node));
+    let is_locked = view.ctx.state.is_last_choice(record);
     let goes_on = view.primary_node() == Some(node)
         && (!view.policy.stateless || view.assignment.primary == Some(record.member()));
     Some(Candidate {
@@ -149,7 +155,7 @@ fn candidate(
             .map(|version| release(version.as_str()))
             .unwrap_or_default(),
         load: facts.and_then(|facts| facts.load).unwrap_or(0),
-        leaves: view.is_leaving(node) || (goes_on && barred.is_some()),
+        leaves: view.is_leaving(node) || (goes_on && (barred.is_some() || is_locked)),
         lags: facts.is_some_and(|facts| facts.lags),
         position: view
             .position(reported.unwrap_or(&Position::Unknown))
@@ -157,7 +163,10 @@ fn candidate(
         test_write: facts.and_then(|facts| facts.test_write),
         answered: reported.is_some() && can_answer && !pledged,
         data: view.data(node),
-        is_volatile: facts.is_some_and(|facts| facts.is_volatile),
+        is_volatile: known.is_volatile,
+        is_cut_short: known.is_cut_short,
+        has_reported: view.has_reported(node),
+        is_locked: is_locked && !goes_on,
         failed_in: flapping::failed_in(view, node),
         // An operator's settings keep a node from getting the role, but not from going on with it.
         unfit: barred
@@ -206,7 +215,7 @@ pub(super) fn with_interim<'a>(view: &View<'_>, mut input: FailoverInput<'a>) ->
 /// Why the replicated state forbids an instance to become primary, whatever its agent says.
 fn forbidden(view: &View<'_>, node: &NodeRecord, initiator: Initiator) -> Option<PassedOver> {
     let lifecycle = node.lifecycle;
-    if !lifecycle.accepts_placement() {
+    if !lifecycle.accepts_placement() && !view.ctx.state.is_last_choice(node) {
         return Some(PassedOver::NodeNotActive { lifecycle });
     }
     if let Some(reason) = view.ctx.pinned(node.id, PinKind::Down).cloned() {

@@ -7,9 +7,9 @@ use crate::controller::Moved;
 use crate::controller::effects::{Effects, Proposal};
 use crate::counting::count;
 use crate::{
-    Account, Cause, Command, Completeness, Considered, DataIdentity, Epoch, FenceProof, Member,
-    Membership, Millis, Moment, NodeId, Note, Phase, Position, ProgramLease, Receipt, Timeline,
-    decision::Evidence,
+    Account, Cause, Command, Completeness, Considered, DataBound, DataBounds, DataIdentity, Epoch,
+    FenceProof, Ground, Member, Membership, Millis, Moment, NodeId, Note, Phase, Position,
+    ProgramLease, Receipt, Timeline, decision::Evidence,
 };
 use std::collections::BTreeSet;
 
@@ -114,6 +114,7 @@ impl Change {
         let mut members = Membership {
             in_sync: promotion.in_sync.clone(),
             syncing: promotion.syncing.clone(),
+            bounds: view.assignment.bounds.clone(),
             ..Membership::default()
         };
         let replicas = promotion.in_sync.union(&promotion.syncing).copied();
@@ -148,6 +149,9 @@ impl Change {
                 .identities
                 .extend(identity.map(|identity| (node, identity)));
         }
+        if promotion.completeness.ground() == Ground::Permission {
+            members.bounds = given_up(view);
+        }
         // The new primary waits for this many from its first write on.
         let replicas = count(members.in_sync.union(&members.syncing)).saturating_sub(1);
         members.acks = if self.cause == Cause::First {
@@ -181,6 +185,12 @@ impl Change {
             retry_at: now,
         }
     }
+}
+
+/// The bounds after a loss was accepted. The copies that it gave up must not block the next restart.
+fn given_up(view: &View<'_>) -> DataBounds {
+    let nodes = view.nodes().filter(|_| view.ctx.state.has_level(2));
+    DataBounds(nodes.map(|node| (node, DataBound::given_up())).collect())
 }
 
 /// A node confirms a fence once the lease has run out, whatever its program does. The receipt must

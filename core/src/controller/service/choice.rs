@@ -1,6 +1,6 @@
 //! Chooses the next primary among the candidates, by the rules that apply at this moment.
 
-use super::{View, candidates, flapping, observed::Observed};
+use super::{View, candidates, observed::Observed};
 use crate::decision::{Blocker, ProofGap};
 use crate::planner::failover::{FailoverDecision, FailoverInput, choose};
 use crate::{Ground, Health, Millis, NodeId, Permission, limits::CONSIDERED_MAX};
@@ -28,8 +28,7 @@ pub(super) fn choose_or_interim(
     choose(&candidates::with_interim(view, input.clone())).or(decision)
 }
 
-/// Chooses without an operator. A storm withdraws the mode's permission to lose writes. Within the
-/// anti-flap window, a successor must have all that the old primary has reported.
+/// Chooses without an operator. A storm withdraws the mode's permission to lose writes.
 pub(super) fn choose_automatically(
     view: &View<'_>,
     mut input: FailoverInput<'_>,
@@ -39,8 +38,6 @@ pub(super) fn choose_automatically(
     }
     if view.is_storm() {
         input.permission = Permission::None;
-    } else if input.permission != Permission::None && flapping::anti_flap(view).is_err() {
-        input.permission = Permission::AtMost(0);
     }
     let mut decision = choose_or_interim(view, &input);
     if let Err(Blocker::NotProven { storm, .. }) = &mut decision {
@@ -68,8 +65,8 @@ fn choose_old_primary(input: FailoverInput<'_>) -> Result<FailoverDecision, Bloc
 /// As [`choose_automatically`], for a primary that has failed.
 ///
 /// After a power cut, the machines come back one by one, and the first may have the oldest data. So
-/// a choice without a proof waits a while for those that may have more. The best survivor waits for
-/// the instances that are no members. A permission waits for the members in sync, unless one of
+/// a choice without a proof waits a while for those that may have more. The best survivor of a cache
+/// waits for the absent copies that it does not cover. A permission waits for the members in sync, unless one of
 /// them has kept its data.
 pub(super) fn choose_after_failure(
     view: &View<'_>,
@@ -83,7 +80,7 @@ pub(super) fn choose_after_failure(
     let is_current = |node: &NodeId| in_sync.contains(node) && view.has_logged_data(*node);
     let others = match decision.completeness.ground() {
         Ground::Proof => Vec::new(),
-        Ground::BestSurvivor => Vec::from_iter(view.others()),
+        Ground::BestSurvivor => Vec::from_iter(decision.uncovered.iter().copied()),
         Ground::Permission if is_current(&best) || are_back.iter().any(is_current) => Vec::new(),
         Ground::Permission => Vec::from_iter(in_sync.iter().copied()),
     };

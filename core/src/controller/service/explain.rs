@@ -263,7 +263,7 @@ impl ServiceState {
         let blocked = self.blocked.as_ref().map(|(blocker, _)| blocker.clone());
         match assessment::judge(view, &self.observed, self.cut_off) {
             Assessment::Failed(failed::Failed { cause, .. }) => {
-                restraint::limit_after(view, &self.observed, cause)?;
+                restraint::limit_after(view, &self.observed)?;
                 blocked.map_or(Ok(Activity::FailoverDue { cause }), Err)
             }
             Assessment::Watching(blocker) | Assessment::AgentGrace(blocker) => {

@@ -134,9 +134,10 @@ impl Failover {
 
     /// Promise 2: the proof that the old primary no longer serves. None while there is no proof.
     fn fence_proof(&self, view: &View<'_>, observed: &Observed) -> Option<FenceProof> {
-        // No process of the old incarnation is left once the node has joined again.
+        // No process of the old incarnation is left once the same machine has joined again.
         let node = self.change.primary.node;
         if view.ctx.member(node) != Some(self.change.primary)
+            && !view.is_primary_replaced()
             && view
                 .status(node)
                 .is_some_and(|status| status.primary_state.writes_in().is_none())

@@ -11,24 +11,39 @@ const CRASHES_IN_A_LOOP: u32 = 5;
 const CRASH_PAUSE_MAX: Millis = Millis(15_000);
 const CRASHES_COUNT_FOR: Millis = Millis(120_000);
 
-/// Holds a second automatic failover until the anti-flap window is over. An operator's
-/// acknowledgement of the first one ends the window.
+/// The pause after the first failover of a series. Each further one doubles it.
+const FIRST_PAUSE: Millis = Millis(1_000);
+
+/// Spaces the automatic failovers of a series, so that a failure which follows the load does not
+/// move the role at full speed. The pause grows to `anti_flap` at most. A series ends with an
+/// operator's review, or with twice that time of calm.
 pub(super) fn anti_flap(view: &View<'_>) -> Result<(), Blocker> {
-    let mut receipts = view.ctx.state.receipts(view.name).rev();
-    let last = receipts.find(|receipt| receipt.account.is_failover());
-    let Some(last) = last.filter(|receipt| {
-        !receipt.reviewed && receipt.account.timeline.contains_key(&Phase::Confirmed)
-    }) else {
+    let receipts = view.ctx.state.receipts(view.name).rev();
+    let failovers = receipts.filter(|receipt| receipt.account.is_failover());
+    let unreviewed = Vec::from_iter(failovers.take_while(|receipt| !receipt.reviewed));
+    // A successor that never served is replaced at once.
+    let Some(latest) = (unreviewed.first())
+        .filter(|receipt| receipt.account.timeline.contains_key(&Phase::Confirmed))
+    else {
         return Ok(());
     };
-    match window_left(view, last.stamp, view.policy.anti_flap_ms) {
+    let longest = view.policy.anti_flap_ms;
+    let earlier = unreviewed.array_windows().take_while(|[later, earlier]| {
+        later.stamp.0.abs_diff(earlier.stamp.0) < longest.plus(longest).0
+    });
+    let pause = doubled(FIRST_PAUSE, count(earlier)).min(longest);
+    match window_left(view, latest.stamp, pause) {
         Millis(0) => Ok(()),
         left => Err(Blocker::AntiFlap {
             service: view.name.clone(),
-            epoch: last.epoch,
+            epoch: latest.epoch,
             left,
         }),
     }
+}
+
+fn doubled(pause: Millis, times: u32) -> Millis {
+    Millis(2_u64.saturating_pow(times).saturating_mul(pause.0))
 }
 
 /// Spaces the starts of a program that keeps failing. The pause counts from the latest start, so a
@@ -58,7 +73,7 @@ pub(super) fn crash_loop(view: &View<'_>) -> Result<(), Blocker> {
     else {
         return Ok(());
     };
-    let pause = Millis(2_u64.saturating_pow(doublings).saturating_mul(1_000)).min(CRASH_PAUSE_MAX);
+    let pause = doubled(FIRST_PAUSE, doublings).min(CRASH_PAUSE_MAX);
     match window_left(view, *latest, pause) {
         Millis(0) => Ok(()),
         _ => Err(Blocker::CrashLoop {
@@ -91,7 +106,7 @@ pub(super) fn failed_in(view: &View<'_>, node: NodeId) -> Option<Epoch> {
 ///
 /// Promise 12: a stamp that lies more than a window ahead comes from a wrong clock, and must not
 /// hold a failover back for as long as that clock was wrong.
-pub(super) fn window_left(view: &View<'_>, stamp: Timestamp, window: Millis) -> Millis {
+fn window_left(view: &View<'_>, stamp: Timestamp, window: Millis) -> Millis {
     let (window, now) = (window.0, view.ctx.wall.0);
     if stamp.0.abs_diff(now) >= window {
         return Millis(0);

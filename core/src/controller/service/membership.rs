@@ -11,8 +11,8 @@ use crate::controller::effects::Effects;
 use crate::counting::count;
 use crate::planner::members::{Heard, MemberBarrier, MemberChanges, Premise};
 use crate::{
-    Command, Epoch, Health, InstanceRole, Membership, Millis, Moment, NodeId, Outcome, Position,
-    Presence, Writes,
+    Command, Comparison, Epoch, Health, InstanceRole, Membership, Millis, Moment, NodeId, Outcome,
+    Position, Presence, Writes,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,6 +68,7 @@ impl Members {
             .filter(|_| view.policy.mode.goes_on_alone())
             .or_else(|| without_departed(view))
             .or_else(|| changes.admit(&self.newcomers(view, leaving), primary))
+            .or_else(|| changes.unbound(&bounded_instances(view)))
             .or_else(|| self.after_barrier(view, &changes, able, effects));
         if let Some(members) = next {
             self.propose(view, members, effects);
@@ -150,7 +151,9 @@ impl Members {
     ) -> Option<Membership> {
         let premise = changes.premise(self.acks(view), self.detached);
         let most = view.attainable_acks().min(able);
+        let instances = bounded_instances(view);
         let is_needed = premise.detached.is_some()
+            || !changes.unbounded(&instances).is_empty()
             || !premise.replaced.is_empty()
             || !premise.following.is_subset(&view.assignment.in_sync)
             || view.assignment.acks < most.min(count(premise.following.iter()));
@@ -174,11 +177,22 @@ impl Members {
         // granted lease covers them.
         let may_confirm = !view.primary_status()?.has_uncovered_pledges;
         let confirmed = changes.confirm(barrier).filter(|_| may_confirm);
-        confirmed.or_else(|| changes.replace(barrier)).or_else(|| {
+        let removed = || {
             let next = changes.remove(barrier)?;
             self.delay_retry(view, premise.detached?);
             Some(next)
-        })
+        };
+        let bounded = || {
+            // An earlier report has an earlier test write, which would let too little pass as enough.
+            let report = &view.primary_status()?.report;
+            let is_earlier = report.position.compare(&position) == Comparison::Behind;
+            let bounded = changes.bound(&instances, barrier, report.facts.test_write);
+            bounded.filter(|_| !is_earlier)
+        };
+        confirmed
+            .or_else(|| changes.replace(barrier))
+            .or_else(removed)
+            .or_else(bounded)
     }
 
     /// The primary's answer to a survey that was begun under this premise.
@@ -354,6 +368,13 @@ fn changes<'a>(view: &View<'a>) -> MemberChanges<'a> {
         assignment: view.assignment,
         heard: view.others().filter_map(heard).collect(),
     }
+}
+
+/// The instances whose data the log bounds while they are no members.
+fn bounded_instances(view: &View<'_>) -> BTreeSet<NodeId> {
+    let has_bounds = !view.policy.stateless && view.ctx.state.has_level(2);
+    let nodes = view.nodes().filter(|node| view.has_reported(*node));
+    nodes.filter(|_| has_bounds).collect()
 }
 
 /// Removes the standbys that have left. They have no data, and the primary would ask them for

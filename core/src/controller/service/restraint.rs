@@ -1,18 +1,17 @@
 //! The conditions that block an automatic failover although the evidence is complete.
 //!
-//! A pause, a pin and the anti-flap window each block a failover, and so does a leader's lack of a
-//! quorum. The anti-flap window still permits one failover without a known loss for each node whose
-//! store was seen to exit. After many nodes of one zone have been lost, the leader makes only those
-//! failovers that provably lose nothing. A program that keeps crashing is started at ever longer
-//! intervals.
+//! A pause and a pin each block a failover, and so does a leader's lack of a quorum. Failovers that
+//! follow each other closely come at ever longer intervals, and so do the starts of a program that
+//! keeps crashing. After many nodes of one zone have been lost, the leader makes only those
+//! failovers that provably lose nothing.
 
 use super::choice::choose_automatically;
-use super::flapping::{anti_flap, window_left};
+use super::flapping::anti_flap;
 use super::observed::Observed;
 use super::{View, candidates};
 use crate::controller::cluster::AgentEvidence;
 use crate::decision::Blocker;
-use crate::{Cause, Millis, NodeId, Permission, PinKind, Scope, Subject};
+use crate::{NodeId, PinKind, Scope, Subject};
 
 /// Whether an automatic failover may begin now.
 pub(super) fn check(view: &View<'_>) -> Result<(), Blocker> {
@@ -51,40 +50,13 @@ pub(super) fn not_leaving(view: &View<'_>) -> Result<(), Blocker> {
     })
 }
 
-/// As [`check`], for a primary that has failed.
+/// As [`check`], for a primary that has failed. Returns the only node that may take over, if there
+/// is such a limit.
 ///
-/// An operator who restarts each store in turn meets the primary more than once. So the anti-flap
-/// window lets a failover without a known loss pass after a proven exit. It does so once for each
-/// node, and a crash loop still ends in a blocker.
-pub(super) fn check_after(
-    view: &View<'_>,
-    observed: &Observed,
-    cause: Cause,
-) -> Result<(), Blocker> {
-    let has_no_known_loss = || {
-        view.policy.mode.permission() == Permission::None
-            || choose_automatically(view, candidates::from_heartbeats(view, observed)).is_ok()
-    };
+/// A pause, a pin and `anti_flap` keep the role where it is. So a primary that has restarted goes
+/// on, if it has a ground of its own.
+pub(super) fn limit_after(view: &View<'_>, observed: &Observed) -> Result<Option<NodeId>, Blocker> {
     match check(view) {
-        Err(Blocker::AntiFlap { .. })
-            if cause == Cause::Exited && !has_failed_lately(view) && has_no_known_loss() =>
-        {
-            Ok(())
-        }
-        checked => checked,
-    }
-}
-
-/// As [`check_after`]. Returns the only node that may take over, if there is such a limit.
-///
-/// A pause, a pin and the anti-flap window keep the role where it is. So a primary that has
-/// restarted goes on, if it has a ground of its own.
-pub(super) fn limit_after(
-    view: &View<'_>,
-    observed: &Observed,
-    cause: Cause,
-) -> Result<Option<NodeId>, Blocker> {
-    match check_after(view, observed, cause) {
         Err(
             held @ (Blocker::Paused { .. } | Blocker::PinnedUp { .. } | Blocker::AntiFlap { .. }),
         ) => {
@@ -99,30 +71,35 @@ pub(super) fn limit_after(
     }
 }
 
-/// Whether a failover within the anti-flap window has replaced the present primary's node.
-fn has_failed_lately(view: &View<'_>) -> bool {
-    view.ctx.state.receipts(view.name).any(|receipt| {
-        receipt.account.is_failover()
-            && receipt.from.map(|from| from.node) == view.primary_node()
-            && window_left(view, receipt.stamp, view.policy.anti_flap_ms) > Millis(0)
-    })
-}
-
 /// Promises 1 and 11: an agent that has heard more than the log holds proves that the servers were
 /// set back. A promotion would then give an epoch out twice, and the instances with the latest data
 /// would overwrite them.
 pub(super) fn log_is_current(view: &View<'_>) -> Result<(), Blocker> {
-    later_epoch(view).and_then(|()| no_witness(view))
+    unless_deposed(view, later_epoch(view).and_then(|()| no_witness(view)))
+}
+
+/// The agents of a deposed leader know more than its log too. That shows a log which was set back
+/// only while a quorum confirms this leader.
+fn unless_deposed(view: &View<'_>, checked: Result<(), Blocker>) -> Result<(), Blocker> {
+    match checked {
+        Err(Blocker::LaterEpoch { .. } | Blocker::SetBack { .. })
+            if !view.cluster.lease.has_quorum(view.ctx) =>
+        {
+            Err(Blocker::NotLeading)
+        }
+        checked => checked,
+    }
 }
 
 /// As [`log_is_current`], for an operator who chooses the data and accepts any loss. The next epoch
 /// must still be new.
 pub(super) fn may_overrule(view: &View<'_>) -> Result<(), Blocker> {
     let next = view.ctx.state.epoch_after(view.assignment);
-    match later_epoch(view) {
+    let checked = match later_epoch(view) {
         Err(Blocker::LaterEpoch { heard, .. }) if heard < next => no_witness(view),
         checked => checked.and_then(|()| no_witness(view)),
-    }
+    };
+    unless_deposed(view, checked)
 }
 
 /// R6: fails if the agent of an instance proves that it has heard of more than this leader's log,

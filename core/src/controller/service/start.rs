@@ -13,9 +13,10 @@ use crate::controller::{OperatorRequest, effects::Effects};
 use crate::counting::count;
 use crate::decision::{Blocker, Evidence, Notice, ProofGap};
 use crate::planner::failover::choose;
+use crate::planner::first::{Holding, check_first};
 use crate::{
-    Cause, Completeness, FenceProof, InstanceStatus, Millis, Moment, NodeId, NodeRef, Permission,
-    Position, Unmanaged,
+    Cause, Completeness, FenceProof, Millis, Moment, NodeId, NodeRef, Permission, Position,
+    Presence, Unmanaged,
 };
 
 /// For this long after a cancelled switchover, the leader replaces a stuck primary by a failover.
@@ -37,7 +38,7 @@ pub(super) fn on_failure(
     if cause == Cause::Exited && !matches!(failed.evidence[..], [Evidence::Resigned { .. }]) {
         flapping::crash_loop(view)?;
     }
-    let only = restraint::limit_after(view, observed, cause)?;
+    let only = restraint::limit_after(view, observed)?;
     // A failover that cannot succeed would detach every replica on each retry. It would also fence
     // a stuck primary that still holds its role, and cut its clients off. So the leader first does
     // a dry run on the latest reports.
@@ -315,8 +316,7 @@ fn check_candidate(
     }
 }
 
-/// Promotes the first primary of a service. There is no old primary to fence, and no earlier write
-/// that could be missing.
+/// Promotes the first primary of a service. There is no old primary to fence.
 fn first_primary(
     view: &View<'_>,
     to: Option<NodeId>,
@@ -341,27 +341,11 @@ fn first_primary(
         let (node, health, why) = (view.ctx.name_of(to), report.health, report.note.clone());
         return Err(Blocker::FirstIsUnhealthy { node, health, why });
     }
-    // The other instances will copy the first primary. If it is empty, they lose what they have.
-    let has_writes = |node: &NodeId| {
-        let Some(InstanceStatus { report, .. }) = view.status(*node) else {
-            return false;
-        };
-        match report.facts.unmanaged {
-            Some(unmanaged) => unmanaged.has_data,
-            None => report.position.offset().is_some_and(|offset| offset > 0),
-        }
-    };
-    let mut all = view
-        .ctx
-        .state
-        .instances(view.name)
-        .map(|instance| instance.node);
-    if let Some(other) = all
-        .find(has_writes)
-        .filter(|_| !has_writes(&to) && !accept_loss)
-    {
-        let (node, other) = (view.ctx.name_of(to), view.ctx.name_of(other));
-        return Err(Blocker::FirstIsEmpty { node, other });
+    let checked = check_other_data(view, to);
+    let mut evidence = vec![Evidence::NoPrimaryYet];
+    match checked {
+        Err(_) if accept_loss => evidence.push(Evidence::Reseeded),
+        Ok(()) | Err(_) => checked?,
     }
     check_adoption(view, to, accept_loss)?;
     check_recorded_epochs(view, to, accept_loss)?;
@@ -371,13 +355,29 @@ fn first_primary(
         syncing: [].into(),
         fence: FenceProof::Nobody,
         completeness: Completeness::First,
-        evidence: vec![Evidence::NoPrimaryYet],
+        evidence,
         considered: Vec::new(),
         old_primary: Position::Unknown,
     };
     let mut change = Change::new(Cause::First, known.member, view.now, request);
     change.propose(view, promotion, effects);
     Ok(Stage::Failover(Failover::new(change, Vec::new(), view.now)))
+}
+
+/// Holds the first promotion while another instance has, or may have, data that `to` lacks.
+fn check_other_data(view: &View<'_>, to: NodeId) -> Result<(), Blocker> {
+    let holding = |node: NodeId| match view.status(node) {
+        Some(status) if status.presence == Presence::Running => Holding::of(&status.report),
+        _ if view.has_reported(node) => Holding::Unknown,
+        Some(_) | None => Holding::Unreported,
+    };
+    let (name, first) = (view.ctx.name_of(to), holding(to));
+    let mut others = view
+        .nodes()
+        .filter(|node| *node != to && !view.policy.stateless);
+    others.try_for_each(|node| {
+        check_first((&name, &first), (&view.ctx.name_of(node), &holding(node)))
+    })
 }
 
 /// Holds the first promotion while it would disturb the replication that somebody has set up by

@@ -197,6 +197,22 @@ impl<'a> View<'a> {
             }
     }
 
+    /// Whether an agent has ever reported an instance. Otherwise it has received nothing here.
+    pub fn has_reported(&self, node: NodeId) -> bool {
+        let is_logged = |instance: &Instance| instance.reported_in.0 > 0;
+        self.instance(node).is_some_and(is_logged) || self.status(node).is_some()
+    }
+
+    /// Whether another machine has joined in the place of the primary's. That says nothing about
+    /// the processes of the old one.
+    pub fn is_primary_replaced(&self) -> bool {
+        let nodes = self.ctx.state.nodes();
+        self.assignment.primary.is_some_and(|primary| {
+            let node = nodes.get(&primary.node);
+            node.is_some_and(|node| node.has_other_machine_than(primary.incarnation))
+        })
+    }
+
     /// The identity of an instance's data. A service without data has none.
     pub fn data(&self, node: NodeId) -> Option<DataId> {
         self.status(node)?.data.filter(|_| !self.policy.stateless)

@@ -16,6 +16,9 @@ pub(super) struct Answer<'a> {
     pub data: Data,
     /// Whether the instance is a newcomer that has received nothing from the primary yet.
     is_unreached: bool,
+    /// Whether it has brought [stray](is_stray) data from outside the members. Only an operator
+    /// makes those the service's.
+    pub is_outsider: bool,
 }
 
 impl Answer<'_> {
@@ -44,6 +47,8 @@ struct SurveyEvidence {
     /// never acknowledged, or was given up.
     epoch: Option<Epoch>,
     test_write: Option<TestWrite>,
+    /// Data of the service, then stray data of a member, then none.
+    has_own_data: bool,
     has_data: bool,
     /// A member that cannot tell its position has still received writes for longer than an instance
     /// that was dropped.
@@ -83,28 +88,36 @@ pub(super) fn ranked<'a>(input: &'a FailoverInput<'_>) -> Vec<Answer<'a>> {
     let is_member = |candidate: &Candidate| {
         standing(input, candidate, &candidate.position) != SyncStatus::NotAMember
     };
-    let mut fit_members = answered
-        .iter()
-        .filter(|(candidate, _)| candidate.unfit.is_none() && is_member(candidate));
+    let is_stray = |candidate: &Candidate| is_stray(input, candidate);
+    let is_outsider = |candidate: &Candidate| {
+        is_stray(candidate) && (!is_member(candidate) || is_unreached(input, candidate))
+    };
+    let mut fit_members = answered.iter().filter(|(candidate, _)| {
+        candidate.unfit.is_none() && is_member(candidate) && !is_stray(candidate)
+    });
     let have_test_writes = fit_members.all(|(candidate, position)| {
         candidate.test_write.is_some() || *position == Position::Empty
     });
     let evidence = |(candidate, position): &(&Candidate, Position)| SurveyEvidence {
         epoch: position.history().and_then(HistoryId::epoch),
         test_write: candidate.test_write.filter(|_| have_test_writes),
-        has_data: *position != Position::Empty,
-        is_member: is_member(candidate),
+        has_own_data: *position != Position::Empty && !is_stray(candidate),
+        has_data: *position != Position::Empty && !is_outsider(candidate),
+        is_member: is_member(candidate) && !is_outsider(candidate),
         knows_position: *position != Position::Unknown,
         standing: standing(input, candidate, position),
     };
     let answer = |own: &(&'a Candidate, Position)| {
         let (candidate, position) = own;
+        // Any data cover an empty instance, but those of an outsider must not inherit its rank.
         let covered = covered_by(position, &answered).into_iter();
+        let covered = Vec::from_iter(covered.filter(|_| !is_outsider(candidate))).into_iter();
         Answer {
             candidate,
             position: position.clone(),
             unusable: unusable(input, candidate, position),
             is_unreached: is_unreached(input, candidate),
+            is_outsider: is_outsider(candidate),
             data: Data {
                 evidence: covered.clone().map(evidence).fold(evidence(own), Ord::max),
                 covered: covered.len(),
@@ -162,6 +175,25 @@ fn unusable(
         Position::Known { .. } if is_unreached(input, candidate) => None,
         Position::Known { .. } => is_foreign(input, position).then_some(Unusable::OtherHistory),
     }
+}
+
+/// Whether nothing ties an instance's data to the service: no test write, no epoch, no identity in
+/// the log, and no history in common with the old primary or a member.
+fn is_stray(input: &FailoverInput<'_>, candidate: &Candidate) -> bool {
+    let Some(history) = candidate.position.history() else {
+        return false;
+    };
+    let (assignment, node) = (input.assignment, candidate.node);
+    let is_logged = assignment.names(node, candidate.data) && !is_unreached(input, candidate);
+    let members = input.candidates.iter();
+    let members = members.filter(|other| other.node != node && assignment.is_member(other.node));
+    let mut known = members
+        .map(|member| &member.position)
+        .chain([&input.primary, &input.chosen_at]);
+    !is_logged
+        && candidate.test_write.is_none()
+        && history.epoch().is_none()
+        && known.all(|position| position.shared_with(&candidate.position).is_none())
 }
 
 fn is_unreached(input: &FailoverInput<'_>, candidate: &Candidate) -> bool {

@@ -1,11 +1,10 @@
 //! The two grounds that need the old primary back: it has kept the identity of its data, or all
 //! members have answered and one of them is the best survivor.
 
-use super::{FailoverInput, answers::Answer};
+use super::{Candidate, FailoverInput, absent, answers::Answer};
 use crate::counting::count;
 use crate::decision::{Missing, PassedOver, ProofGap, Unusable};
-use crate::{Comparison, NodeId, Position};
-use std::collections::BTreeSet;
+use crate::{Comparison, Mode, NodeId, Position};
 
 /// The answer of the old primary, if its store runs again.
 pub(super) fn old_primary<'a>(
@@ -53,17 +52,59 @@ pub(super) fn has_kept_all(
         && !has_later_data
 }
 
-/// The instances that must be back before one of them is the best survivor.
+/// Whether the positions show that `best` has all that any instance still has.
 ///
-/// These are the members, unless fewer replicas are in sync than a write needs. That is so just
-/// after a failover, and the other copies of the acknowledged writes are then on former members.
-fn awaited(input: &FailoverInput<'_>) -> BTreeSet<NodeId> {
-    let assignment = input.assignment;
-    let mut awaited = &assignment.in_sync | &assignment.syncing;
-    if count(assignment.in_sync.iter()) <= assignment.acks {
-        awaited.extend(input.candidates.iter().map(|candidate| candidate.node));
+/// An empty disk shows nothing. It may be the latest state, in which everything was deleted.
+pub(super) fn has_all_that_survived(
+    input: &FailoverInput<'_>,
+    answers: &[Answer<'_>],
+    best: &Answer<'_>,
+) -> bool {
+    let may_be_emptied = |other: &Answer<'_>| {
+        other.position == Position::Empty
+            && best.position != Position::Empty
+            && input.assignment.in_sync.contains(&other.candidate.node)
+            && !other.candidate.is_volatile
+    };
+    let is_covered =
+        |other: &Answer<'_>| best.position.covers(&other.position) && !may_be_emptied(other);
+    input.candidates.iter().all(Candidate::is_back)
+        && absent::uncovered(input, best).next().is_none()
+        && answers.iter().all(is_covered)
+}
+
+/// The absent copies for which the service waits. A cache waits for none: its mode accepts a loss,
+/// or it keeps nothing on disk, so that no survivor could ever cover a copy.
+fn awaited_copies(input: &FailoverInput<'_>, best: &Answer<'_>) -> Option<ProofGap> {
+    let accepts_loss = matches!(input.policy.mode, Mode::Asynchronous { .. });
+    let awaited = absent::uncovered(input, best)
+        .filter(|copy| !accepts_loss && !(copy.is_volatile && best.candidate.is_volatile));
+    let nodes = Vec::from_iter(awaited.map(|copy| copy.name.clone()));
+    let best = best.candidate.name.clone();
+    (!nodes.is_empty()).then_some(ProofGap::CopyAway { nodes, best })
+}
+
+/// An instance that may have more than `best`, although both have the same test write.
+///
+/// The old primary wins such a tie, because it writes to its file before any replica does. That
+/// holds only while the files can be written.
+fn open_tie(
+    input: &FailoverInput<'_>,
+    answers: &[Answer<'_>],
+    best: &Answer<'_>,
+) -> Option<ProofGap> {
+    let is_cut_short = |answer: &Answer<'_>| answer.candidate.is_cut_short;
+    if !is_cut_short(best) && !old_primary(input, answers).is_some_and(is_cut_short) {
+        return None;
     }
-    awaited
+    let other = answers.iter().find(|other| {
+        other.candidate.test_write == best.candidate.test_write
+            && !best.position.covers(&other.position)
+    })?;
+    Some(ProofGap::NotComparable {
+        node: other.candidate.name.clone(),
+        best: best.candidate.name.clone(),
+    })
 }
 
 /// Why `best`, which has the most data among those that may take over, is not the best survivor.
@@ -78,8 +119,8 @@ pub(super) fn obstacle(
         return Some(ProofGap::PrimaryWroteAlone);
     }
     let candidate = |node: NodeId| input.candidates.iter().find(|other| other.node == node);
-    let awaited = awaited(input);
-    let is_back = |node: &NodeId| candidate(*node).is_some_and(super::Candidate::is_back);
+    let awaited = &assignment.in_sync | &assignment.syncing;
+    let is_back = |node: &NodeId| candidate(*node).is_some_and(Candidate::is_back);
     if !awaited.iter().all(is_back) {
         let away = awaited.into_iter().filter(|node| !is_back(node));
         let away = away.filter_map(candidate);
@@ -112,6 +153,9 @@ pub(super) fn obstacle(
             best: name,
             why: (ahead.candidate.unfit.clone()).unwrap_or(PassedOver::NotNamed),
         });
+    }
+    if let Some(gap) = awaited_copies(input, best).or_else(|| open_tie(input, answers, best)) {
+        return Some(gap);
     }
     let is_chosen = input.policy.best_survivor && best.candidate.is_back();
     (!is_chosen).then_some(ProofGap::Restarted { best: name })

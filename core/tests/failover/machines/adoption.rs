@@ -4,10 +4,10 @@
 use super::controller::{Bench, answering, beat, idle, is_primary, message, serving};
 use super::scene::{Scene, strict};
 use crate::failover::world::{Setup, service};
-use crate::fixture::{add_instance, add_node, join, set_primary};
+use crate::fixture::{add_instance, add_node, join, node_name, set_primary};
 use tenure_core::{
     Command, DesiredRole, Epoch, InstanceStatus, Millis, Mode, NodeId, NodeRef, Note, PrimaryState,
-    controller::{ControllerInput, OperatorRequest},
+    controller::{Blocker, ControllerInput, OperatorRequest},
 };
 
 fn request(to: u64) -> OperatorRequest {
@@ -161,4 +161,27 @@ fn an_idle_report_of_a_primary_that_a_topology_has_named_proves_no_fence() {
         after >= Millis(1_000),
         "the leader must wait for n1's lease: {after}"
     );
+}
+
+#[test]
+fn an_empty_instance_does_not_start_while_another_agent_is_silent() {
+    let mut scene = Scene::elected(&strict().unassigned());
+    let mut empty = untold();
+    empty.report.position = tenure_core::Position::Empty;
+    scene.statuses = [(1, empty.clone()), (2, empty.clone())].into();
+    scene.run(1_200);
+    let start = || OperatorRequest::Failover {
+        service: service(),
+        to: Some(NodeRef::Id(NodeId(1))),
+        accept_loss: false,
+        fenced: false,
+        reason: Note::default(),
+    };
+    let (node, other) = (node_name("n1"), node_name("n3"));
+    assert_eq!(
+        scene.ask(start()),
+        Some(Blocker::FirstUnheard { node, other })
+    );
+    scene.says(3, empty);
+    assert_eq!(scene.ask(start()), None);
 }

@@ -170,7 +170,7 @@ fn the_anti_flap_window_shrinks_without_the_wall_clock() {
         };
         left.0
     };
-    assert_eq!(left_after(2_000) - left_after(1_000), 1_000);
+    assert_eq!(left_after(200) - left_after(500), 500);
 }
 
 /// The primary stays the same here, so only the epoch shows that the promotion was committed.

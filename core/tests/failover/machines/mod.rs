@@ -28,6 +28,7 @@ mod processes;
 mod proven;
 mod questions;
 mod relays;
+mod replaced;
 mod replicas;
 mod reports;
 mod restarts;

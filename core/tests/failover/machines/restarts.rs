@@ -273,3 +273,48 @@ fn a_primary_that_has_written_alone_cannot_take_that_back_before_it_is_in_the_lo
     scene.answer(0);
     assert_eq!(scene.bench.promotions(), [0_u64; 0]);
 }
+
+/// An instance that has restarted from a file, so that its position has no ancestry.
+fn reloaded(history: &str, test_write: Option<u64>) -> InstanceStatus {
+    let mut status = restarted(0, OTHER_DATA);
+    let history = tenure_core::HistoryId::new(history).expect("a short name");
+    status.report.position = Position::at(history, 0);
+    status.report.facts.test_write = test_write.map(|number| tenure_core::TestWrite {
+        epoch: Epoch(1),
+        number,
+    });
+    status
+}
+
+/// The successors that the leader proposes after all three instances have restarted.
+fn after_restart_of(statuses: [InstanceStatus; 3]) -> Vec<u64> {
+    let mut scene = Scene::steady(&strict());
+    let [primary, second, third] = statuses;
+    scene.says(1, exited());
+    scene.says(2, second);
+    scene.says(3, third);
+    scene.says(1, with(primary, Presence::Exited, Health::Healthy));
+    scene.answer(0);
+    scene.bench.promotions()
+}
+
+#[test]
+fn a_stray_key_does_not_outrank_a_replica() {
+    let statuses = [
+        reloaded("stray", None),
+        reloaded("b", Some(6)),
+        reloaded("c", Some(7)),
+    ];
+    assert_eq!(after_restart_of(statuses), [3]);
+}
+
+/// The replicas went on writing their files after the primary's disk was full.
+#[test]
+fn a_primary_whose_file_was_cut_short_wins_no_tie() {
+    for (is_cut_short, successors) in [(false, vec![1]), (true, vec![])] {
+        let mut primary = reloaded("a", Some(7));
+        primary.report.facts.is_cut_short = is_cut_short;
+        let statuses = [primary, reloaded("b", Some(7)), reloaded("c", Some(7))];
+        assert_eq!(after_restart_of(statuses), successors);
+    }
+}

@@ -70,6 +70,29 @@ fn one_proof_of_a_later_log_stops_a_failover_and_mere_claims_need_a_majority() {
     }
 }
 
+/// Its agents know more than its log too, but nothing was set back, and nothing needs a recovery.
+#[test]
+fn a_deposed_leader_says_that_it_does_not_lead() {
+    let mut scene = Scene::steady(&strict());
+    let heartbeat = claim(&scene, 2, Mark::Signed);
+    assert_eq!(scene.bench.beat(2, heartbeat), None);
+    let request = || OperatorRequest::Switchover {
+        service: service(),
+        to: None,
+        reason: Note::default(),
+    };
+    assert!(matches!(
+        scene.ask(request()),
+        Some(Blocker::SetBack { .. })
+    ));
+    scene.bench.now = scene.bench.now.after(Millis(500));
+    let refusal = scene.ask(request());
+    assert!(
+        matches!(refusal, Some(Blocker::NotLeading | Blocker::NoQuorum)),
+        "{refusal:?}"
+    );
+}
+
 fn following_in(epoch: u64) -> InstanceStatus {
     let mut status = following();
     status.primary_state = PrimaryState::Idle(Epoch(epoch));
@@ -116,40 +139,33 @@ fn with_anti_flap(mode: Mode) -> Scene {
     Scene::steady(&Setup::of(1, 3, policy))
 }
 
-#[test]
-fn within_the_anti_flap_window_the_asynchronous_mode_fails_over_only_without_a_known_loss() {
-    for (reported, is_blocked) in [(100, false), (101, true)] {
-        let mut scene = with_anti_flap(Mode::ASYNCHRONOUS);
-        fail_over(&mut scene, 1, 2, exited());
-        let mut ahead = serving(2);
-        ahead.report.position = super::controller::position(reported);
-        scene.says(2, ahead);
-        let primary_state = PrimaryState::Idle(Epoch(2));
-        scene.says(
-            2,
-            InstanceStatus {
-                primary_state,
-                ..exited()
-            },
-        );
-        let decision = scene.after(0);
-        assert_eq!(
-            matches!(decision, Err(Blocker::AntiFlap { .. })),
-            is_blocked,
-            "{decision:?}"
-        );
+/// How long the leader would hold a failover back, if the primary on `node` exited now.
+fn pause_after_exit(scene: &mut Scene, node: u64) -> Option<Millis> {
+    let primary_state = PrimaryState::Idle(scene.bench.state.assignment().epoch);
+    scene.says(
+        node,
+        InstanceStatus {
+            primary_state,
+            ..exited()
+        },
+    );
+    match scene.after(0) {
+        Err(Blocker::AntiFlap { left, .. }) => Some(left),
+        Ok(_) | Err(_) => None,
     }
 }
 
-/// The window of n1's own failure is over, and only those of the others are open.
 #[test]
-fn a_node_whose_failure_is_long_past_may_exit_once_more() {
-    let mut scene = with_anti_flap(Mode::STRICT);
-    fail_over(&mut scene, 1, 2, exited());
-    advance_wall(&mut scene, 60_000);
-    fail_over(&mut scene, 2, 3, exited());
-    fail_over(&mut scene, 3, 1, exited());
-    fail_over(&mut scene, 1, 2, exited());
+fn the_pause_doubles_within_a_series_and_starts_anew_after_a_calm_time() {
+    for mode in [Mode::STRICT, Mode::ASYNCHRONOUS] {
+        for (calm, pause) in [(1_000, 2_000), (119_000, 2_000), (121_000, 1_000)] {
+            let mut scene = with_anti_flap(mode);
+            fail_over(&mut scene, 1, 2, exited());
+            advance_wall(&mut scene, calm);
+            fail_over(&mut scene, 2, 3, exited());
+            assert_eq!(pause_after_exit(&mut scene, 3), Some(Millis(pause)));
+        }
+    }
 }
 
 fn stateless() -> Scene {

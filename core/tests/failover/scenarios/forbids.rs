@@ -126,41 +126,52 @@ fn a_paused_node_is_not_promoted() {
 }
 
 #[test]
-fn each_store_may_exit_once_and_then_waits_for_the_window_or_for_an_operator() {
+fn a_series_of_failovers_backs_off_until_an_operator_reviews_it() {
     let careful = PrimaryPolicy {
         anti_flap_ms: Millis(60_000),
         ..policy(Mode::STRICT)
     };
-    for acknowledged in [true, false] {
-        let mut world = begun(&Setup::of(28, 3, careful));
-        for node in [1, 2, 3] {
-            world.kill_store(node);
-            world.run_until(Millis(100), |world| world.moved_to(node + 1));
-            world.restart_store(node);
-            world.run_until(Millis(3_000), World::is_whole);
-            world.run(Millis(500));
-        }
-        assert_eq!(world.primary(), 1);
-        world.kill_store(1);
-        world.run(Millis(5_000));
-        assert_eq!(world.epoch(), 4);
-        let blocked = world.blocked().unwrap();
-        assert_eq!(blocked.kind(), BlockerKind::AntiFlap, "{blocked}");
-        assert!(
-            matches!(&blocked, Blocker::AntiFlap { service, .. } if *service == world.services[0]),
-            "{blocked}"
-        );
-        if acknowledged {
-            world.must(Command::Review {
-                service: world.services[0].clone(),
-                epoch: Epoch(4),
-            });
-            world.run_until(Millis(700), |world| world.moved_to(5));
-        } else {
-            world.run(Millis(50_000));
-            assert_eq!(world.epoch(), 4);
-            world.run_until(Millis(6_000), |world| world.moved_to(5));
-        }
-        done(world);
+    let mut world = begun(&Setup::of(28, 3, careful));
+    let mut starts = Vec::new();
+    for epoch in 2..=9 {
+        let primary = world.primary();
+        world.kill_store(primary);
+        world.run_until(Millis(61_000), |world| world.moved_to(epoch));
+        starts.push(world.now);
+        world.restart_store(primary);
+        world.run_until(Millis(3_000), World::is_whole);
     }
+    let pauses = starts
+        .windows(2)
+        .map(|pair| pair[1].since(pair[0]).0 / 1_000);
+    assert_eq!(Vec::from_iter(pauses), [1, 2, 4, 8, 16, 32, 60]);
+    world.kill_store(world.primary());
+    world.run(Millis(5_000));
+    let blocked = world.blocked().unwrap();
+    assert_eq!(blocked.kind(), BlockerKind::AntiFlap, "{blocked}");
+    assert!(
+        matches!(&blocked, Blocker::AntiFlap { service, .. } if *service == world.services[0]),
+        "{blocked}"
+    );
+    world.must(Command::Review {
+        service: world.services[0].clone(),
+        epoch: Epoch(9),
+    });
+    world.run_until(Millis(700), |world| world.moved_to(10));
+    done(world);
+}
+
+#[test]
+fn a_second_machine_that_is_lost_within_a_minute_is_replaced_like_the_first() {
+    let careful = PrimaryPolicy {
+        anti_flap_ms: Millis(60_000),
+        ..policy(Mode::STRICT)
+    };
+    let mut world = begun(&Setup::of(29, 4, careful));
+    for epoch in [2, 3] {
+        world.power_off(world.primary());
+        world.run_until(Millis(1_600), |world| world.moved_to(epoch));
+        world.run(Millis(1_000));
+    }
+    done(world);
 }

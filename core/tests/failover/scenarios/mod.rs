@@ -1,5 +1,6 @@
 //! One scenario for each crash, freeze, network cut and action of an operator.
 
+mod absent_copies;
 mod assessments;
 mod control;
 mod evidence;
@@ -16,6 +17,7 @@ mod patching;
 mod peers;
 mod programs;
 mod recoveries;
+mod replacements;
 mod restores;
 mod returns;
 mod rules;

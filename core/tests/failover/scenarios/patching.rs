@@ -1,8 +1,8 @@
 //! The lock for patching: one node has it, and keeps it until its instances are in sync.
 
-use super::{done, world};
-use crate::failover::world::World;
-use tenure_core::{Cause, Command, Lifecycle, Millis, NodeId, Note, Outcome};
+use super::{begun, done, world};
+use crate::failover::world::{Setup, World, policy};
+use tenure_core::{Cause, Command, Lifecycle, Millis, Mode, NodeId, Note, Outcome};
 
 fn set(world: &mut World, node: u64, to: Lifecycle) -> Outcome {
     world.commit(Command::SetLifecycle {
@@ -87,5 +87,19 @@ fn no_stage_that_an_operator_has_set_leads_to_the_lock() {
                 .into_result()
                 .is_err()
         );
+    }
+}
+
+#[test]
+fn a_locked_machine_takes_over_only_if_no_other_can() {
+    for (nodes, successor) in [(3, 3), (2, 2)] {
+        let mut world = begun(&Setup::of(5, nodes, policy(Mode::SYNCHRONOUS)));
+        assert!(gets_lock(&mut world, 2));
+        world.run(Millis(200));
+        world.kill_store(1);
+        world.run_until(Millis(500), |world| world.moved_to(2));
+        assert_eq!(world.primary(), successor);
+        assert!(world.receipt().account.completeness.is_lossless());
+        done(world);
     }
 }

@@ -59,6 +59,7 @@ fn receipt() -> Receipt {
             rejoin: Rejoin::Diverged,
             tail: note("tail.resp"),
         }),
+        set_aside: None,
     }
 }
 

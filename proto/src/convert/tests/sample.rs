@@ -126,6 +126,7 @@ pub(super) fn nodes() -> Vec<NodeRecord> {
         reason: note("why"),
         created: Revision(1),
         modified: Revision(2),
+        replaced: None,
     };
     Lifecycle::ALL.map(with).into()
 }
@@ -434,5 +435,6 @@ fn instance_facts() -> InstanceFacts {
             feature_level: 1,
             pledges: Endpoint::new("db:7403").ok(),
         }),
+        is_cut_short: false,
     }
 }

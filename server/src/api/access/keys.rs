@@ -2,7 +2,7 @@
 
 use std::{net::IpAddr, time::Duration};
 use tenure_core::access::{AccessCommand, AccessRole, Denied, Fingerprint, KeyEntry, Principal};
-use tenure_core::{Ask, Endpoint, NodeId, NodeName, Note, Revision, State, Subject};
+use tenure_core::{Ask, Endpoint, Incarnation, NodeId, NodeName, Note, Revision, State, Subject};
 use tenure_identity::{Presented, PublicKey, Signer, Succession, canonical_host, fingerprint};
 use tenure_proto::v1;
 use tokio::{net::lookup_host, time::timeout};
@@ -49,13 +49,17 @@ impl Service {
             .read(|state| inviter(state, &invite, &key))
             .map_err(refuse)?;
         let actor = Note::truncated(&format!("join token {invite} of {inviter}, from {from}"));
-        let what = AccessCommand::Redeem {
+        let mut what = AccessCommand::Redeem {
             invite,
             key,
             name,
             addresses,
             was: Some(NodeId(request.was)).filter(|node| node.0 > 0),
+            running: request.running.map(Incarnation),
         };
+        reader
+            .read(|state| state.fit_to_level(&mut what))
+            .map_err(|reject| refusal::rejected(&reject))?;
         let since = self
             .commit(
                 &Author {

@@ -319,6 +319,7 @@ impl HealthRounds {
             (level > state.settings().feature_level)
                 .then(|| Problem::NotFinalized(level).of(Subject::Cluster, Severity::Warning))
         }));
+        findings.extend(self.differing_timers(logs));
         let servers = self.consensus.group().servers.into_iter();
         let answering =
             servers.filter(|server| logs.iter().any(|log| log.server == server.peer.id.0));
@@ -329,6 +330,19 @@ impl HealthRounds {
         });
         findings.extend(of_nodes.await?.1);
         Ok(findings)
+    }
+
+    /// The running servers whose `election_max` is not this leader's.
+    fn differing_timers(&self, logs: &[v1::RaftStatusResponse]) -> Vec<Finding> {
+        let peers = &self.consensus.links().peers;
+        let leader = Millis::from(peers.raft_lease());
+        let differing = logs.iter().filter_map(|log| {
+            let own = Millis::from(peers.raft_lease_of(log.server)?);
+            let subject = Subject::Server(ServerId(log.server));
+            (own != leader)
+                .then(|| Problem::TimersDiffer { own, leader }.of(subject, Severity::Warning))
+        });
+        differing.collect()
     }
 
     fn of_state(

@@ -254,6 +254,7 @@ mod tests {
                 reason: Note::default(),
                 created,
                 modified,
+                replaced: None,
             })));
             state.put(Record::Instance(Arc::new(Instance {
                 service: service.clone(),

@@ -24,6 +24,8 @@ pub enum Excuse {
     TooFewInstances,
     /// An acknowledged write may be only on instances that are away, or that have crashed since.
     NotProvable,
+    /// All members have restarted, and a dropped copy that is away may have more than they have.
+    CopyAway,
     /// Under a bound on the loss, only a leader that has heard the primary to its end can bound the
     /// loss.
     BoundNotShown,
@@ -164,11 +166,9 @@ impl World {
     /// best survivor. Returns what may still keep that one from serving.
     fn after_restart_of_all(&self, primary: u64, usable: &[u64]) -> Option<Option<Excuse>> {
         let assignment = self.assignment();
-        // With too few replicas in sync, former members have the other copies of the writes.
-        let awaits_all = assignment.in_sync.len() <= assignment.acks as usize;
         let mut members = self
             .node_ids()
-            .filter(|node| awaits_all || assignment.is_member(NodeId(*node)));
+            .filter(|node| assignment.is_member(NodeId(*node)));
         let has_position = |node: u64| {
             let store = self.store(node);
             !store.hides_position && store.position(self.now) != Position::Unknown
@@ -183,6 +183,8 @@ impl World {
         Some(
             if assignment.in_sync.iter().filter(is_empty).count() > assignment.acks as usize {
                 Some(Excuse::NotProvable)
+            } else if self.awaits_dropped_copy(usable) {
+                Some(Excuse::CopyAway)
             } else if usable.len() <= self.acks_needed() || !self.are_connected(usable) {
                 Some(Excuse::TooFewInstances)
             } else {
@@ -192,6 +194,20 @@ impl World {
                     .then_some(Excuse::BestIsIneligible)
             },
         )
+    }
+
+    /// Whether the log allows that a dropped copy which is away has more than a usable one.
+    fn awaits_dropped_copy(&self, usable: &[u64]) -> bool {
+        let is_covered = |node: u64| {
+            let bound = self.assignment().bounds.0.get(&NodeId(node));
+            let mut stores = usable.iter().map(|usable| self.store(*usable));
+            bound.is_some_and(|bound| {
+                stores
+                    .any(|store| bound.is_covered_by(&store.position(self.now), store.test_write()))
+            })
+        };
+        let mut away = self.node_ids().filter(|node| !usable.contains(node));
+        !matches!(self.mode(), Mode::Asynchronous { .. }) && !away.all(is_covered)
     }
 
     fn are_connected(&self, nodes: &[u64]) -> bool {

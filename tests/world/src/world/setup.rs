@@ -4,7 +4,7 @@ use super::{MakeDriver, ONE_STEP, World, nodes::Node};
 use crate::store::{Flavor, Store};
 use tenure_core::{
     Attributes, Automation, Command, Endpoint, Epoch, Incarnation, Millis, Mode, NodeId, NodeName,
-    NodeRef, Note, Outcome, Policy, PrimaryPolicy, Revision, ServiceName, Zone,
+    NodeRef, Note, Outcome, Policy, PrimaryPolicy, Revision, ServiceName, Settings, Zone,
 };
 
 /// The name of the default service.
@@ -82,6 +82,10 @@ impl Setup {
 
 impl World {
     pub(super) fn set_up(&mut self, setup: &Setup) {
+        self.must(Command::RaiseFeatureLevel {
+            from: 1,
+            to: Settings::FEATURE_LEVEL_SUPPORTED,
+        });
         self.must(Command::SetAutomation {
             expected: Revision(0),
             automation: setup.automation,

@@ -145,6 +145,13 @@ impl Choice<'_> {
 
     fn errant(&self, found: Option<Comparison>) -> Diagnosis {
         let (facts, theirs) = (self.facts, &self.theirs.status);
+        let why = "it has no transaction in common with the primary";
+        // The epochs in its data could be those of another cluster, so the journal must agree.
+        let is_own = facts.notes.role.is_some() && facts.own.lineage.epoch().is_some();
+        if !is_own && found.as_ref().is_none_or(|found| found.fork.is_empty()) {
+            let why = why.to_owned();
+            return Diagnosis::new(OwnData::Foreign { why }, Remedy::Attach);
+        }
         let key = TailKey::of(&facts.own, found.as_ref());
         let tail = facts.tail.as_ref().filter(|(saved, _)| *saved == key);
         let tail = tail.map(|(_, tail)| tail);
@@ -158,11 +165,8 @@ impl Choice<'_> {
         let is_harmless = tail.is_some_and(Tail::is_harmless);
         // Data of another history have no position in this one, whatever their transactions have
         // changed.
-        let is_related = |found: &Comparison| {
-            !found.fork.is_empty() || facts.own.lineage.epoch().is_none() || !is_harmless
-        };
+        let is_related = |found: &Comparison| !found.fork.is_empty() || !is_harmless;
         let Some(found) = found.filter(is_related) else {
-            let why = "it has no transaction in common with the primary";
             return Diagnosis::not_compared(why, set_aside);
         };
         let writes = match tail.filter(|tail| tail.is_complete) {

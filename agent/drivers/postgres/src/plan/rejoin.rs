@@ -135,7 +135,6 @@ pub(super) fn plan(
     let finding = match compare(facts, known, primary) {
         _ if is_ordered => Finding::not_compared("an operator has ordered it"),
         Comparison::Found(finding) => finding,
-        Comparison::Foreign(why) => return Next::Blocked(needs_operator(&why)),
         Comparison::Moving => {
             let what = "the server is replaying WAL that its primary may lack";
             return detach(facts, attempt).unwrap_or_else(|| wait(attempt, what));
@@ -152,7 +151,6 @@ pub(super) fn plan(
 
 enum Comparison {
     Found(Finding),
-    Foreign(String),
     /// It is not known yet how far the instance's WAL reaches.
     Moving,
 }
@@ -164,13 +162,11 @@ fn compare(facts: &Facts, known: &Known, primary: &Snapshot) -> Comparison {
     }
     let kinship = own.wal.history.kinship(&primary.wal.history);
     if kinship == Kinship::Unrelated || known.notes.is_standalone {
-        return match own.status.has_data {
-            true => Comparison::Foreign(foreign(own, primary)),
-            false => Comparison::Found(Finding::new(
-                OwnData::Empty,
-                RejoinMethod::copy("it has no data"),
-            )),
-        };
+        let why = foreign(own, primary);
+        return Comparison::Found(match own.status.has_data {
+            true => Finding::new(OwnData::Foreign { why }, RejoinMethod::Attach),
+            false => Finding::new(OwnData::Empty, RejoinMethod::copy("it has no data")),
+        });
     }
     let fork = match kinship {
         Kinship::Same if own.wal.end() > primary.wal.end() => {
@@ -206,9 +202,9 @@ fn compare(facts: &Facts, known: &Known, primary: &Snapshot) -> Comparison {
 fn foreign(own: &Snapshot, primary: &Snapshot) -> String {
     let (own, theirs) = (&own.server.system, &primary.server.system);
     match own == theirs {
-        true => "this instance has taken writes by itself before it joined the service".to_owned(),
+        true => "it has taken writes by itself before it joined the service".to_owned(),
         false => format!(
-            "this instance has the data of another cluster (its system identifier is {own}, and the primary's is \
+            "it has the data of another cluster (its system identifier is {own}, and the primary's is \
              {theirs})"
         ),
     }
@@ -376,6 +372,7 @@ impl Situation<'_> {
             OwnData::Empty
             | OwnData::Covered(_)
             | OwnData::NotCompared { .. }
+            | OwnData::Foreign { .. }
             | OwnData::BadCopy { .. }
             | OwnData::LostByPrimary { .. } => GoalAge::Current,
         };

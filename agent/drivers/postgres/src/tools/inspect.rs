@@ -88,7 +88,7 @@ impl Inspected {
                 PowerCutLoss::LastSeconds
             }),
             rival: self.details.has_patroni.then_some(PATRONI),
-            lacks: Vec::new(),
+            ..Inspection::default()
         }
     }
 

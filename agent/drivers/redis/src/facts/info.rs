@@ -79,6 +79,8 @@ pub(crate) struct Persistence {
     pub(crate) is_appending: bool,
     /// Whether a rewrite of that file is running or due.
     pub(crate) is_rewriting: bool,
+    /// When the latest snapshot was saved, in seconds of the wall clock. None while one is saved.
+    pub(crate) saved_at: Option<u64>,
 }
 
 impl Persistence {
@@ -91,6 +93,8 @@ impl Persistence {
             is_appending: fields.is("aof_enabled", "1"),
             is_rewriting: fields.is("aof_rewrite_in_progress", "1")
                 || fields.is("aof_rewrite_scheduled", "1"),
+            saved_at: (fields.number("rdb_last_save_time"))
+                .filter(|_| fields.is("rdb_bgsave_in_progress", "0")),
         }
     }
 

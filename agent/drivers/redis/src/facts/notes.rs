@@ -111,6 +111,10 @@ pub(crate) struct Notes {
     /// only once, because it must not fight with a program that owns the configuration.
     #[serde(default)]
     pub(crate) was_included: bool,
+    /// Whether Redis has saved data with a test write. Until then, a restart may load a snapshot
+    /// from before the adoption.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_test_write_saved: bool,
 }
 
 impl Notes {
@@ -153,6 +157,7 @@ impl Notes {
             backlog_size: self.backlog_size,
             sync_delay: self.sync_delay.take(),
             was_included: self.was_included,
+            is_test_write_saved: self.is_test_write_saved,
             ..Self::default()
         };
     }

@@ -321,6 +321,8 @@ impl Memory {
         let attachments = self.attachments(answers.replicas.given());
         let findings = answers.findings.unwrap_or_default();
         let mut chores = self.chores(&answers.background, findings, now);
+        self.notes.is_test_write_saved |=
+            self.disk.see(own, chores.probe.writes) && self.is_managed;
         if let Some(refused) = answers.refused_writes.given() {
             self.old_clients.counted(refused, now);
         }
@@ -393,6 +395,7 @@ impl Memory {
         }
         self.notes.runs.see_process(run, self.is_managed);
         self.notes.note_new_process();
+        self.disk.note_new_process();
         self.effects.push(Effect::ForgetTail);
     }
 

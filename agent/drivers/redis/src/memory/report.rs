@@ -20,6 +20,7 @@ pub(crate) const MEMORY_FULL: &str = "Redis has reached maxmemory, so as a prima
 pub(super) fn observation(memory: &Memory, facts: &Facts, now: Moment) -> Observation {
     let warnings = &facts.chores.warnings;
     let mut reported = instance_facts(facts);
+    reported.is_cut_short = memory.disk.is_cut_short;
     let mut attributes = BTreeMap::new();
     let mut remarks = Vec::new();
     if facts.is_managed {

@@ -7,7 +7,7 @@
 //!    the last offset that both share.
 //! 3. Without a common history, as after a restart from an append-only file, the keys themselves
 //!    are compared (`run/compare.rs`). An equal test write never counts, because any number of
-//!    writes may follow it.
+//!    writes may follow it. Data that differ, and are not the service's own, are foreign.
 //! 4. What is set aside is the *tail*, the commands after the fork (`run/tail.rs`), or all data if
 //!    the fork is unknown or older than the backlog. The step waits while there is no room
 //!    (`needs.rs`). A tail of nothing but pings and test writes is harmless.
@@ -234,8 +234,20 @@ impl Rejoining<'_> {
             OwnData::Covered(Coverage::Contents)
         } else {
             let why = "it has no replication history in common with the primary".to_owned();
-            OwnData::NotCompared { why }
+            // The comparison of the keys is part of setting aside, and may still cover them.
+            match self.has_data_of_service() || self.compared_keys().is_none() {
+                true => OwnData::NotCompared { why },
+                false => OwnData::Foreign { why },
+            }
         }
+    }
+
+    /// Whether the data are what this instance has had in the service. A test write alone may be
+    /// that of another cluster, and a role alone says nothing about a file that was put there since.
+    fn has_data_of_service(&self) -> bool {
+        let notes = &self.facts.notes;
+        (notes.role.is_some() || notes.followed.is_some())
+            && (self.facts.own.is_probed || !notes.is_test_write_saved)
     }
 
     /// Whether the instance has all its data from this very primary, so that they need no save.

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use tenure_agent::driver::net::{ConnectionError, Denial, endpoint_of};
 use tenure_agent::driver::{Inspection, InspectionFinding, PowerCutLoss};
-use tenure_core::{Endpoint, Mode};
+use tenure_core::{Endpoint, Mode, Position};
 
 use crate::commands::{self, RIGHTS_TRIED};
 use crate::connection::{Connector, answer::Replies};
 use crate::facts::account::PREFIX;
-use crate::facts::info::{MemoryUse, Process, Upstream};
+use crate::facts::info::{MemoryUse, Process, Upstream, databases};
 use crate::memory::report::MEMORY_FULL;
 use crate::read::checks::missing_right;
 
@@ -87,6 +87,12 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
             .zip(text(5))
             .map(|(sync, save)| power_cut(&info, &sync, &save)),
         version: Some(process.version),
+        data: (replication
+            .as_ref()
+            .filter(|_| !databases(&info).is_empty()))
+        .map_or(Position::Unknown, |replication| {
+            replication.track.position()
+        }),
         follows,
         rival: has_rival.then_some("Sentinel monitors it. Follow docs/guides/sentinel.md"),
         replicas: attached

@@ -53,6 +53,9 @@ fn candidate(node: u64) -> Candidate {
         is_volatile: false,
         failed_in: None,
         unfit: None,
+        is_cut_short: false,
+        has_reported: true,
+        is_locked: false,
     }
 }
 
@@ -174,6 +177,7 @@ impl Message {
                 false => self.mode.permission(),
             },
             candidates: self.candidates.clone(),
+            removed: Default::default(),
         }
     }
 }
