@@ -1,14 +1,15 @@
-//! The log of both models. A model's state holds a small copy of the assignment, but only the
+//! The log of the models. A model's state holds a small copy of the assignment, but only the
 //! product's `State::apply` ever changes that copy.
 
 use crate::rules::{Rule, Rules};
 use crate::set::{Element, Node, PerNode, Set};
-use std::{collections::BTreeSet, fmt, sync::Arc};
+use std::collections::{BTreeMap, BTreeSet};
+use std::{fmt, sync::Arc};
 use tenure_core::{
-    Account, Assignment, Attributes, Cause, Command, DataId, DataIdentity, Endpoint, Envelope,
-    Epoch, FenceProof, HistoryId, Incarnation, LeaseLimit, Member, Membership, Millis, NodeId,
-    NodeName, NodeRef, Note, Outcome, Policy, Position, PrimaryPolicy, Record, ServiceName, State,
-    Timeline, Timestamp,
+    Account, Assignment, Attributes, Cause, Command, DataBound, DataBounds, DataId, DataIdentity,
+    Endpoint, Envelope, Epoch, FenceProof, HistoryId, Incarnation, LeaseLimit, Lifecycle, Member,
+    Membership, Millis, NodeId, NodeName, NodeRecord, NodeRef, Note, Outcome, Policy, Position,
+    PrimaryPolicy, Record, Replacement, ServiceName, Settings, State, Timeline, Timestamp,
     protocol::{Candidate, FailoverDecision, FailoverInput},
 };
 
@@ -26,6 +27,35 @@ pub struct Log {
     pub acks: u8,
     /// In seconds.
     pub lease_limit: u8,
+    pub bounds: PerNode<Option<Bound>>,
+}
+
+/// A [`DataBound`], without the ancestry of its position.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Bound {
+    /// The epoch and the number of writes. None until the primary has given a position.
+    position: Option<(u8, u8)>,
+    is_on_former_machine: bool,
+}
+
+impl Bound {
+    fn of(bound: &DataBound) -> Self {
+        let epoch = bound.position.history().and_then(HistoryId::epoch);
+        let position = epoch.zip(bound.position.offset());
+        Self {
+            position: position.map(|(epoch, offset)| (epoch.0 as u8, offset as u8)),
+            is_on_former_machine: bound.is_on_former_machine,
+        }
+    }
+
+    fn in_product(self) -> DataBound {
+        let at = |(epoch, offset): (u8, u8)| Position::at(history(epoch), offset.into());
+        DataBound {
+            position: self.position.map_or(Position::Unknown, at),
+            test_write: None,
+            is_on_former_machine: self.is_on_former_machine,
+        }
+    }
 }
 
 impl Log {
@@ -40,6 +70,7 @@ impl Log {
             foreign: [None; 3],
             acks,
             lease_limit: 0,
+            bounds: [None; 3],
         }
     }
 
@@ -64,6 +95,7 @@ impl Log {
             foreign: Node::ALL.map(|node| epoch_of(identity(node)?.foreign.as_ref()?)),
             acks: assignment.acks as u8,
             lease_limit: (assignment.lease_limit.own.0 / 1_000) as u8,
+            bounds: Node::ALL.map(|node| assignment.bounds.0.get(&id(node)).map(Bound::of)),
         }
     }
 }
@@ -73,6 +105,11 @@ impl fmt::Display for Log {
         write!(f, "primary {:?}, in_sync {:?}", self.primary, self.in_sync)?;
         if !self.syncing.is_empty() {
             write!(f, ", syncing {:?}", self.syncing)?;
+        }
+        for node in Node::ALL {
+            if let Some((_, writes)) = self.bounds[node].and_then(|bound| bound.position) {
+                write!(f, ", {node:?} has at most {writes} writes")?;
+            }
         }
         write!(f, ", acks {}", self.acks)
     }
@@ -101,10 +138,16 @@ pub struct Cluster {
 impl Cluster {
     pub fn new(policy: PrimaryPolicy, rules: Rules) -> Self {
         let (mut state, service) = (State::default(), ServiceName::new("db").expect("a name"));
-        let mut commands = vec![Command::AddService {
-            name: service.clone(),
-            policy: Policy::Primary(policy),
-        }];
+        let mut commands = vec![
+            Command::RaiseFeatureLevel {
+                from: 1,
+                to: Settings::FEATURE_LEVEL_SUPPORTED,
+            },
+            Command::AddService {
+                name: service.clone(),
+                policy: Policy::Primary(policy),
+            },
+        ];
         for node in Node::ALL {
             let add = Command::AddNode {
                 name: name(node),
@@ -136,7 +179,30 @@ impl Cluster {
         }
     }
 
+    /// The same cluster, in which this node has the lock for patching.
+    pub fn with_lock(mut self, node: Node) -> Self {
+        self.state.put(Record::Node(Arc::new(NodeRecord {
+            lifecycle: Lifecycle::Patching,
+            ..NodeRecord::clone(&self.state.nodes()[&id(node)])
+        })));
+        self
+    }
+
+    /// The log after another machine has joined as this node.
+    pub fn replace(&self, log: &Log, node: Node) -> Log {
+        let mut state = self.state_with(&self.assignment(log));
+        let (at, last) = (state.revision(), member(node).incarnation);
+        state.put(Record::Node(Arc::new(NodeRecord {
+            replaced: Some(Replacement { at, last }),
+            ..NodeRecord::clone(&state.nodes()[&id(node)])
+        })));
+        let node = NodeRef::Id(id(node));
+        self.commit(&mut state, Command::JoinNode { node, last })
+            .expect("the incarnation is the present one")
+    }
+
     pub fn assignment(&self, log: &Log) -> Assignment {
+        let bound = |node: Node| Some((id(node), log.bounds[node]?.in_product()));
         let identity = |node: Node| {
             let data = DataId(log.identities[node]?.into());
             let foreign = log.foreign[node].map(history);
@@ -149,6 +215,7 @@ impl Cluster {
             syncing: ids(log.syncing),
             identities: Node::ALL.into_iter().filter_map(identity).collect(),
             acks: log.acks.into(),
+            bounds: DataBounds(Node::ALL.into_iter().filter_map(bound).collect()),
             lease_limit: LeaseLimit::of(seconds(log.lease_limit)),
             ..Assignment::vacant(self.service.clone(), self.state.revision())
         }
@@ -168,6 +235,7 @@ impl Cluster {
             intended: None,
             permission: self.policy.mode.permission(),
             candidates,
+            removed: BTreeMap::new(),
         }
     }
 
@@ -292,6 +360,7 @@ fn earlier_receipt(input: &FailoverInput<'_>, account: &Account) -> Record {
         reviewed: true,
         returned: None,
         amended: false,
+        set_aside: None,
     }))
 }
 
@@ -312,6 +381,9 @@ pub fn candidate(node: Node, position: Position, data: Option<DataId>) -> Candid
         data,
         // Otherwise empty stores would rule the best survivor out, and leave less to check.
         is_volatile: true,
+        is_cut_short: false,
+        has_reported: true,
+        is_locked: false,
         failed_in: None,
         unfit: None,
     }
@@ -344,6 +416,6 @@ pub fn seconds(count: u8) -> Millis {
     Millis(u64::from(count) * 1_000)
 }
 
-fn name(node: Node) -> NodeName {
+pub fn name(node: Node) -> NodeName {
     NodeName::new(["a", "b", "c"][node]).expect("a name")
 }

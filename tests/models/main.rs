@@ -1,9 +1,9 @@
-//! Three models of the protocol, under the names of `docs/concepts/protocol.md`. Stateright
+//! Four models of the protocol, under the names of `docs/concepts/protocol.md`. Stateright
 //! visits every state that they can reach within small bounds.
 //!
-//! [`members`] checks P2 to P5 without clocks, [`leases`] checks P1, and [`recovery`] the rules R2
-//! to R7. All call the product for its decisions, and have their own steps for the stores, the
-//! messages and the leader's memory.
+//! [`members`] checks P2 to P6 without clocks, [`leases`] checks P1, [`recovery`] the rules R2 to
+//! R7, and [`first`] the start of a service. All call the product for its decisions, and have their
+//! own steps for the stores, the messages and the leader's memory.
 //!
 //! ```text
 //! cargo test --test models small -- --nocapture        # the small bounds
@@ -11,6 +11,7 @@
 //! cargo test --test models -- --ignored --nocapture    # the large bounds, for some minutes
 //! ```
 
+mod first;
 mod leases;
 mod log;
 mod members;
@@ -19,6 +20,7 @@ mod rules;
 mod search;
 mod set;
 
+use members::Subject;
 use rules::{Rule, Rules};
 use search::History;
 use tenure_core::Mode;
@@ -31,6 +33,10 @@ const STRICT_2: Mode = Mode::Strict { acks: 2 };
 
 /// The bounds are nodes, writes, restarts and promotions.
 fn check_members(mode: Mode, bounds: [u8; 4]) {
+    check_members_with(Subject::Proof, mode, bounds);
+}
+
+fn check_members_with(subject: Subject, mode: Mode, bounds: [u8; 4]) {
     let [nodes, writes, restarts, promotions] = bounds;
     let bounds = members::Bounds {
         mode,
@@ -38,6 +44,7 @@ fn check_members(mode: Mode, bounds: [u8; 4]) {
         writes,
         restarts,
         promotions,
+        subject,
     };
     let states = search::check(members::Members::new(bounds, Rules::ALL));
     println!("{states:>10} states within {bounds:?}");
@@ -45,12 +52,17 @@ fn check_members(mode: Mode, bounds: [u8; 4]) {
 
 /// The bounds are nodes, ticks, changes and events.
 fn check_leases(bounds: [u8; 4]) {
+    check_leases_with(false, bounds);
+}
+
+fn check_leases_with(has_replacements: bool, bounds: [u8; 4]) {
     let [nodes, ticks, changes, events] = bounds;
     let bounds = leases::Bounds {
         nodes,
         ticks,
         changes,
         events,
+        has_replacements,
     };
     let states = search::check(leases::Leases::new(bounds, Rules::ALL));
     println!("{states:>10} states within {bounds:?}");
@@ -109,6 +121,37 @@ fn every_receipt_is_true_within_small_bounds() {
 fn one_primary_serves_within_small_bounds() {
     check_leases([2, 3, 1, 1]);
     check_leases([3, 3, 0, 1]);
+}
+
+#[test]
+fn a_replacement_makes_no_second_primary_within_small_bounds() {
+    check_leases_with(true, [2, 3, 1, 1]);
+}
+
+#[test]
+fn no_absent_copy_is_given_up_within_small_bounds() {
+    check_members_with(Subject::AbsentCopies, Mode::SYNCHRONOUS, [2, 2, 2, 1]);
+    check_members_with(Subject::AbsentCopies, Mode::STRICT, [3, 1, 1, 1]);
+}
+
+#[test]
+fn the_lock_for_patching_causes_no_outage_within_small_bounds() {
+    check_members_with(Subject::PatchLock, Mode::STRICT, [3, 1, 0, 1]);
+}
+
+#[test]
+fn a_start_gives_up_no_data_within_small_bounds() {
+    let states = search::check(first::First::new(Rules::ALL));
+    println!("{states:>10} states at the start of a service");
+}
+
+#[test]
+#[ignore = "slow"]
+fn machines_are_replaced_and_locked_safely_within_large_bounds() {
+    check_members_with(Subject::AbsentCopies, Mode::STRICT, [3, 1, 2, 1]);
+    check_members_with(Subject::AbsentCopies, Mode::SYNCHRONOUS, [2, 1, 2, 2]);
+    check_members_with(Subject::PatchLock, Mode::STRICT, [3, 1, 1, 1]);
+    check_leases_with(true, [3, 3, 1, 1]);
 }
 
 #[test]

@@ -4,8 +4,9 @@
 //! The product has no such switches. A model omits the rule from its own steps, or gives the
 //! product's function the input with which the rule has no effect.
 
+use crate::members::Subject;
 use crate::search::{History, shortest};
-use crate::{leases, members, recovery};
+use crate::{first, leases, members, recovery};
 use tenure_core::Mode;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,6 +30,16 @@ pub enum Rule {
     AwaitEveryMember,
     PromoteNamedData,
 
+    AwaitDroppedCopy,
+    BoundAtBarrier,
+    FormerMachineIsAbsentCopy,
+    LockedMayTakeOver,
+    LockedIsLastChoice,
+
+    SilenceIsNotEmpty,
+    FirstCoversOthers,
+    KeepForeignData,
+
     AddDrift,
     CountFromHeartbeat,
     VoidEarlierGrants,
@@ -39,6 +50,9 @@ pub enum Rule {
     LatePledgeIsVoid,
     AssumePledgeAtBoot,
     ConfirmOnceCovered,
+    ReplacementIsNoFence,
+    NewMachineIsNotInSync,
+    NewMachineIsNewMember,
 
     StayWithLeader,
     OneLogPerEra,
@@ -79,6 +93,7 @@ enum Within {
     Members(members::Bounds),
     Leases(leases::Bounds),
     Recovery(recovery::Bounds),
+    First,
 }
 
 impl Case {
@@ -90,6 +105,7 @@ impl Case {
             Within::Recovery(bounds) => {
                 shortest(&recovery::Recovery::new(bounds, rules), self.breaks)
             }
+            Within::First => shortest(&first::First::new(rules), self.breaks),
             Within::Leases(bounds) => shortest(&leases::Leases::new(bounds, rules), self.breaks),
         }
     }
@@ -100,12 +116,23 @@ impl Case {
 pub fn cases() -> Vec<Case> {
     use Rule::*;
     let data = |rule, (mode, nodes, restarts), says| {
-        let bounds = members::Bounds { mode, nodes, writes: 1, restarts, promotions: 1 };
+        let bounds = members::Bounds { mode, nodes, writes: 1, restarts, promotions: 1, subject: Subject::Proof };
         let breaks = if rule == AwaitEveryMember { members::TRUE_RECEIPT } else { members::P5 };
         Case { rule, says, breaks, within: Within::Members(bounds) }
     };
+    let copies = |rule, (mode, nodes, restarts), says| {
+        let bounds = members::Bounds { mode, nodes, writes: 1, restarts, promotions: 1, subject: Subject::AbsentCopies };
+        Case { rule, says, breaks: members::P6, within: Within::Members(bounds) }
+    };
+    let lock = |rule, breaks, says| {
+        let (mode, subject) = (Mode::STRICT, Subject::PatchLock);
+        let bounds = members::Bounds { mode, nodes: 3, writes: 1, restarts: 0, promotions: 1, subject };
+        Case { rule, says, breaks, within: Within::Members(bounds) }
+    };
+    let start = |rule, breaks, says| Case { rule, says, breaks, within: Within::First };
     let time = |rule, (nodes, ticks, changes, events), says| {
-        let bounds = leases::Bounds { nodes, ticks, changes, events };
+        let has_replacements = matches!(rule, ReplacementIsNoFence | NewMachineIsNotInSync | NewMachineIsNewMember);
+        let bounds = leases::Bounds { nodes, ticks, changes, events, has_replacements };
         Case { rule, says, breaks: leases::P1, within: Within::Leases(bounds) }
     };
     let restore = |rule, (restores, promotions, has_false_words), breaks, says| {
@@ -133,6 +160,14 @@ pub fn cases() -> Vec<Case> {
         data(NewIdentityIsMissing, (strict, 3, 1), "An answer under a new identity counts as missing."),
         data(AwaitEveryMember, (strict, 2, 1), "A best survivor needs every member's answer."),
         data(PromoteNamedData, (strict, 2, 1), "The agent promotes only the data that the log names."),
+        copies(AwaitDroppedCopy, (synchronous, 2, 1), "A best survivor needs the answer of a dropped copy, or covers its bound."),
+        copies(BoundAtBarrier, (synchronous, 2, 1), "`bound` takes its position from a barrier."),
+        copies(FormerMachineIsAbsentCopy, (strict, 2, 2), "A machine that was replaced is an absent copy."),
+        start(SilenceIsNotEmpty, first::STARTS_WITH_DATA, "A silent instance does not count as empty."),
+        start(FirstCoversOthers, first::STARTS_WITH_DATA, "The first primary lacks no data that another instance reports."),
+        start(KeepForeignData, first::KEEPS_FOREIGN_DATA, "An agent overwrites no foreign data."),
+        lock(LockedMayTakeOver, members::LOCK_BLOCKS_NOTHING, "A locked machine takes over if no other can."),
+        lock(LockedIsLastChoice, members::LOCKED_IS_LAST, "A locked machine is the last choice."),
         // (nodes, ticks, changes, events)
         time(AddDrift, (2, 2, 0, 0), "Whoever waits for a lease adds the drift."),
         time(CountFromHeartbeat, (2, 3, 0, 0), "A lease counts from the heartbeat, not from the grant."),
@@ -144,6 +179,9 @@ pub fn cases() -> Vec<Case> {
         time(LatePledgeIsVoid, (3, 3, 0, 1), "A pledge is void once the right to write has ended."),
         time(AssumePledgeAtBoot, (2, 3, 0, 1), "A node that has booted assumes that it had pledged."),
         time(ConfirmOnceCovered, (2, 3, 2, 0), "`confirm` waits until a lease covers earlier pledges."),
+        time(ReplacementIsNoFence, (2, 0, 0, 1), "The join of another machine is no fence."),
+        time(NewMachineIsNotInSync, (2, 3, 0, 1), "A new machine is not in sync, whatever its node was."),
+        time(NewMachineIsNewMember, (2, 3, 1, 1), "The pledges of a former machine do not cover the new one."),
         // (restores, promotions, false words)
         restore(StayWithLeader, (1, 0, false), recovery::STAYS_WITH_LEADER, "R2: an agent leaves no leader that it hears."),
         restore(OneLogPerEra, (2, 2, false), recovery::EPOCHS_GROW, "R2: an agent follows one log in each era."),

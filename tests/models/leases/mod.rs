@@ -32,6 +32,8 @@ pub struct Bounds {
     pub changes: u8,
     /// New leaders, reboots and changes of the lease together.
     pub events: u8,
+    /// Whether an event may be that another machine takes a node's place.
+    pub has_replacements: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -47,6 +49,8 @@ pub struct State {
     grant: Option<Grant>,
     /// The latest round of pledges, while some of its requests are on their way.
     round: Option<Round>,
+    /// The nodes that another machine has taken over. The former machines still run.
+    replaced: Set<Node>,
     successor_serves: bool,
     changes: u8,
     events: u8,
@@ -70,6 +74,8 @@ struct Failover {
 pub enum Fence {
     Confirmed,
     LeaseOver,
+    /// The node has joined again, which is taken for the exit of its processes.
+    Joined,
 }
 
 /// The agent of `A`. Its moments are those of its own clock.
@@ -82,6 +88,8 @@ struct Primary {
     /// The lease and the other members, by the latest grant that has arrived.
     lease: u8,
     pledgers: Set<Node>,
+    /// The replacements of which it has heard. For any other, it asks the former machine.
+    replaced: Set<Node>,
     pledges: Arc<Pledges>,
 }
 
@@ -99,6 +107,7 @@ struct Grant {
     sent: u8,
     lease: u8,
     replicas: Set<Node>,
+    replaced: Set<Node>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -107,6 +116,8 @@ struct Round {
     sent: u8,
     lasting: u8,
     unanswered: Set<Node>,
+    /// As in [`Primary`], when it asked.
+    replaced: Set<Node>,
 }
 
 pub const P1: &str = "P1: at most one member has a lease or a full set of pledges";
@@ -144,6 +155,7 @@ pub struct Leases {
     changes: Memo<Log, (steps::Change, Proposal)>,
     promotions: Memo<(Log, Failover), Proposal>,
     shortened: Memo<Log, Log>,
+    replacements: Memo<(Log, Node), Log>,
 }
 
 impl Leases {
@@ -161,6 +173,7 @@ impl Leases {
             changes: Memo::new(),
             promotions: Memo::new(),
             shortened: Memo::new(),
+            replacements: Memo::new(),
         }
     }
 
@@ -205,11 +218,13 @@ impl Model for Leases {
                 leased_until: lease::leaseholder_until(moment(0), seconds(LEASE)),
                 lease: LEASE,
                 pledgers: members - Set::of(Node::A),
+                replaced: Set::EMPTY,
                 pledges: Arc::default(),
             },
             standbys: PerNode::default(),
             grant: None,
             round: None,
+            replaced: Set::EMPTY,
             successor_serves: false,
             changes: 0,
             events: 0,

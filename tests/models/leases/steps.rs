@@ -30,6 +30,7 @@ pub enum Step {
     // Events.
     NewLeader,
     Reboot(Node),
+    Replace(Node),
     ShortenLease(Log),
 }
 
@@ -55,6 +56,16 @@ impl Leases {
             return;
         }
         match (state.leader.failover, state.leader.proposal) {
+            // The former machine of `A` has no session, so it gets no grant and confirms nothing.
+            (None, None) if state.replaced.has(Node::A) => {
+                let is_believed = self.rules.lack(Rule::ReplacementIsNoFence);
+                steps.extend(is_believed.then_some(Step::Fence(Fence::Joined)));
+                steps.extend(
+                    state
+                        .is_lease_over()
+                        .then_some(Step::Fence(Fence::LeaseOver)),
+                );
+            }
             (None, proposal) => {
                 steps.push(Step::Grant);
                 if proposal.is_none() {
@@ -76,6 +87,9 @@ impl Leases {
         if state.events < self.bounds.events {
             steps.push(Step::NewLeader);
             steps.extend(self.standbys().iter().map(Step::Reboot));
+            let original = Set::first(self.bounds.nodes) - state.replaced;
+            let replaceable = original.filter(|_| self.bounds.has_replacements);
+            steps.extend(replaceable.iter().map(Step::Replace));
             if state.lease == LEASE && state.leader.proposal.is_none() {
                 let shorten = |log: &Log| vec![self.cluster.set_lease(log, 1)];
                 steps.push(Step::ShortenLease(
@@ -110,7 +124,7 @@ impl Leases {
     /// A standby that has heard of the successor refuses too, but it need not have heard.
     fn may_pledge(&self, state: &State, node: Node) -> bool {
         let serves = state.successor_serves && node == state.log.primary;
-        !serves && !state.standbys[node].refuses
+        state.asks_former_machine(node) || (!serves && !state.standbys[node].refuses)
     }
 
     fn changes_of_members(&self, state: &State, steps: &mut Vec<Step>) {
@@ -120,6 +134,7 @@ impl Leases {
         // The barrier shows that the primary has the present orders, and will hear no older ones.
         let replicas = state.log.replicas();
         let has_barrier = state.primary.pledgers == replicas
+            && state.primary.replaced == state.replaced
             && state.grant.is_none_or(|grant| grant.replicas == replicas);
         let is_covered = !state.primary.pledges.are_uncovered();
         let may_confirm = has_barrier && (is_covered || self.rules.lack(Rule::ConfirmOnceCovered));
@@ -168,7 +183,7 @@ impl Leases {
             true => failover.unpledged & state.log.in_sync,
             false => failover.unpledged,
         };
-        if failover.fence == Fence::Confirmed || !witnesses.is_empty() {
+        if failover.fence != Fence::LeaseOver || !witnesses.is_empty() {
             let decide = |(log, failover): &(Log, Failover)| self.promotions_of(log, *failover);
             let promotions = self.promotions.get((state.log, failover), decide);
             steps.extend(promotions.iter().copied().map(Step::Choose));
@@ -179,6 +194,7 @@ impl Leases {
         let assignment = self.cluster.assignment(log);
         let fence = match failover.fence {
             Fence::Confirmed => FenceProof::Confirmed,
+            Fence::Joined => FenceProof::Exited,
             Fence::LeaseOver => FenceProof::LeaseOver {
                 silent: seconds(LEASE),
             },
@@ -227,6 +243,7 @@ impl Leases {
             }
             Step::NewLeader => self.change_leader(state),
             Step::Reboot(node) => self.reboot(state, node),
+            Step::Replace(node) => self.replace(state, node),
             Step::ShortenLease(log) => {
                 (state.log, state.lease) = (log, 1);
                 state.events += 1;
@@ -242,6 +259,7 @@ impl Leases {
             sent: state.primary.clock,
             lease: state.lease,
             replicas: state.log.replicas(),
+            replaced: state.replaced,
         });
     }
 
@@ -255,7 +273,11 @@ impl Leases {
         let until = lease::leaseholder_until(moment(since), seconds(grant.lease));
         let pledges = Arc::make_mut(&mut primary.pledges);
         pledges.on_members(grant.replicas.iter().map(id));
+        if grant.replaced != primary.replaced && self.rules.have(Rule::NewMachineIsNewMember) {
+            pledges.on_new_member();
+        }
         pledges.on_lease(until);
+        primary.replaced = grant.replaced;
         primary.leased_until = primary.leased_until.max(until);
         (primary.lease, primary.pledgers) = (grant.lease, grant.replicas);
     }
@@ -272,16 +294,20 @@ impl Leases {
             sent,
             lasting,
             unanswered: asked,
+            replaced: primary.replaced,
         });
     }
 
     /// The answer arrives at once, because a slow one would only give the primary less time.
     /// The product's `Agent` makes the same check before it passes an answer on.
     fn pledge(&self, state: &mut State, node: Node) {
+        let is_bound = !state.asks_former_machine(node);
         let round = state.round.as_mut().expect("a request is on its way");
         round.unanswered = round.unanswered - Set::of(node);
-        let until = &mut state.standbys[node].pledged_until;
-        *until = self.granter_until(state.now, round.lasting).max(*until);
+        if is_bound {
+            let until = &mut state.standbys[node].pledged_until;
+            *until = self.granter_until(state.now, round.lasting).max(*until);
+        }
         let request = round.sent.into();
         let counts = state.first_may_write() || self.rules.lack(Rule::LatePledgeIsVoid);
         Arc::make_mut(&mut state.primary.pledges).answered(request, id(node), counts);
@@ -295,6 +321,9 @@ impl Leases {
             state
                 .grant
                 .take_if(|_| self.rules.have(Rule::VoidEarlierGrants));
+        }
+        if fence == Fence::Joined {
+            Arc::make_mut(&mut state.leader.leases).release(member(Node::A), Moment(0));
         }
         state.leader.failover = Some(Failover {
             fence,
@@ -329,9 +358,28 @@ impl Leases {
         };
         state.events += 1;
     }
+
+    /// The new machine knows of no pledge. Its join gives the assignment a new revision.
+    fn replace(&self, state: &mut State, node: Node) {
+        state.replaced = state.replaced | Set::of(node);
+        state.standbys[node] = Standby::default();
+        state.leader.proposal = None;
+        state.give_up();
+        if self.rules.have(Rule::NewMachineIsNotInSync) {
+            let join = |(log, node): &(Log, Node)| vec![self.cluster.replace(log, *node)];
+            state.log = self.replacements.get((state.log, node), join)[0];
+        }
+        state.events += 1;
+    }
 }
 
 impl State {
+    /// Whether the latest round has asked a machine that is no longer this node's.
+    fn asks_former_machine(&self, node: Node) -> bool {
+        let unknown = self.round.map(|round| self.replaced - round.replaced);
+        unknown.is_some_and(|unknown| unknown.has(node))
+    }
+
     /// A second passes, and this many on the clock of `A`. Forgetting what has ended merges states.
     fn tick(&mut self, by: u8) {
         let primary = &mut self.primary;
@@ -377,6 +425,7 @@ impl fmt::Display for Step {
             Self::Change(Change::Remove(node), _) => write!(f, "remove: {node:?} is proposed"),
             Self::Fence(Fence::Confirmed) => write!(f, "fence: A stops, and says so"),
             Self::Fence(Fence::LeaseOver) => write!(f, "fence: the leader finds the lease over"),
+            Self::Fence(Fence::Joined) => write!(f, "fence: the leader takes the join for an exit"),
             Self::Survey(node) => write!(f, "survey: {node:?} answers"),
             Self::Choose(to) => write!(f, "choose: the leader proposes {:?}", to.next.primary),
             Self::Promote(node) => write!(f, "promote: {node:?} gets a lease, and serves"),
@@ -385,6 +434,7 @@ impl fmt::Display for Step {
             Self::Void => write!(f, "VoidProposals commits"),
             Self::NewLeader => write!(f, "another server becomes the leader"),
             Self::Reboot(node) => write!(f, "{node:?} reboots"),
+            Self::Replace(node) => write!(f, "another machine joins as {node:?}"),
             Self::ShortenLease(_) => write!(f, "an operator shortens the lease to 1 s"),
         }
     }

@@ -71,6 +71,8 @@ pub enum Restart {
     Forgetful(Data),
     /// The machine boots from its image, with the files of the agent and of a durable store.
     RolledBack,
+    /// An empty machine takes the node's place. The former one keeps its data.
+    Replaced,
 }
 
 impl Restart {
@@ -82,6 +84,7 @@ impl Restart {
             Self::Forgetful(_) => (rules.lack(Rule::NewIdentityAfterRestart), 0),
             Self::RolledBack if rules.lack(Rule::NewIdentityAfterRollback) => (true, 1),
             Self::RolledBack => (true, 2),
+            Self::Replaced => return false,
         };
         let saved = KnownData {
             id: DataId(1),

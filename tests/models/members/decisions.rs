@@ -3,10 +3,11 @@
 //! all.
 
 use super::data::{Data, Instance, Origins};
-use super::{Barrier, Survey};
+use super::{Barrier, Bounds, Subject, Survey};
 use crate::log::{Cluster, Log, Proposal, candidate, id, ids};
 use crate::rules::{Rule, Rules};
 use crate::set::{Element, Node, PerNode, Set};
+use tenure_core::decision::PassedOver;
 use tenure_core::protocol::{self, FailoverDecision, FailoverInput, Heard, MemberChanges, choose};
 use tenure_core::{Completeness, DataId, DataIdentity, FenceProof, Ground, Membership, Position};
 
@@ -18,6 +19,7 @@ pub enum Change {
     Replace,
     Remove,
     Lower,
+    Bound,
 }
 
 /// All that a change of the members may depend on.
@@ -28,6 +30,7 @@ pub struct Reports {
     pub nodes: Set<Node>,
     pub instances: PerNode<Instance>,
     pub barrier: Option<Barrier>,
+    pub has_bounds: bool,
 }
 
 impl Reports {
@@ -57,6 +60,13 @@ impl Reports {
                 let asked = changes(&|node| barrier.heard(node));
                 possible.extend(self.after(barrier, &asked, &changes(&heard), rules));
             }
+        }
+        if let Some(barrier) = self.barrier.filter(|_| self.has_bounds) {
+            let detached = changes(&|node| Heard {
+                follows: self.log.members().has(node),
+                ..self.heard(node)
+            });
+            possible.push((Change::Bound, self.bound(&barrier, &detached, rules)));
         }
         let propose = |(change, members): (Change, Option<Membership>)| {
             Some((change, cluster.set_members(&assignment, &members?)?))
@@ -93,6 +103,24 @@ impl Reports {
         ]
     }
 
+    fn bound(
+        &self,
+        barrier: &Barrier,
+        now: &MemberChanges<'_>,
+        rules: Rules,
+    ) -> Option<Membership> {
+        let position = match rules.have(Rule::BoundAtBarrier) {
+            true => barrier.position,
+            // Where the primary was when its term began.
+            false => Data::start_of(self.log.epoch),
+        };
+        let barrier = protocol::MemberBarrier {
+            premise: &now.premise(barrier.acks.into(), barrier.detached.map(id)),
+            position: &position.position(&self.origins),
+        };
+        now.bound(&ids(self.nodes), barrier, None)
+    }
+
     fn heard(&self, node: Node) -> Heard {
         let Instance { data, identity } = self.instances[node];
         Heard {
@@ -120,7 +148,9 @@ pub enum Receipt {
     HasAll,
     /// `BestSurvivor`: none was lost that a member still had.
     HasAllThatSurvived,
-    /// `Permission`, or a best survivor whose position shows nothing: any may be lost.
+    /// A best survivor whose position shows nothing.
+    SurvivedBest,
+    /// `Permission`: any may be lost.
     MayLackAny,
 }
 
@@ -141,13 +171,12 @@ pub struct Answers {
 }
 
 impl Answers {
-    pub fn promotions(&self, cluster: &Cluster, rules: Rules) -> Vec<Promotion> {
+    pub fn promotions(&self, cluster: &Cluster, bounds: Bounds, rules: Rules) -> Vec<Promotion> {
         let mut assignment = cluster.assignment(&self.log);
         if rules.lack(Rule::CountAcksInForce) {
             assignment.acks = cluster.policy.wanted_acks();
         }
-        let candidates = Node::ALL.map(|node| self.candidate(node, rules));
-        let mut input = cluster.input(&assignment, candidates.into_iter().flatten().collect());
+        let mut input = cluster.input(&assignment, self.candidates(bounds, rules));
         let origin = self.origins[usize::from(self.log.epoch)];
         input.chosen_at = origin.position(&self.origins);
         let history = self.log.epoch;
@@ -166,6 +195,29 @@ impl Answers {
             }
         }
         promotions
+    }
+
+    pub fn candidates(&self, bounds: Bounds, rules: Rules) -> Vec<protocol::Candidate> {
+        let nodes = Set::<Node>::first(bounds.nodes).iter();
+        if bounds.subject != Subject::AbsentCopies {
+            return nodes
+                .filter_map(|node| self.candidate(node, rules))
+                .collect();
+        }
+        let silent = |node: Node| {
+            let is_known = node != self.log.primary && rules.have(Rule::AwaitDroppedCopy);
+            is_known.then(|| protocol::Candidate {
+                answered: false,
+                unfit: Some(PassedOver::NoAnswer),
+                ..candidate(node, Position::Unknown, None)
+            })
+        };
+        let on_disk = |candidate| protocol::Candidate {
+            is_volatile: false,
+            ..candidate
+        };
+        let all = nodes.filter_map(|node| self.candidate(node, rules).or_else(|| silent(node)));
+        all.map(on_disk).collect()
     }
 
     fn candidate(&self, node: Node, rules: Rules) -> Option<protocol::Candidate> {
@@ -198,7 +250,8 @@ fn promotion(
     let receipt = match decision.completeness.ground() {
         Ground::Proof => Receipt::HasAll,
         Ground::BestSurvivor if decision.completeness == has_all => Receipt::HasAllThatSurvived,
-        Ground::BestSurvivor | Ground::Permission => Receipt::MayLackAny,
+        Ground::BestSurvivor => Receipt::SurvivedBest,
+        Ground::Permission => Receipt::MayLackAny,
     };
     Promotion { proposal, receipt }
 }
@@ -211,9 +264,14 @@ fn members_after(input: &FailoverInput<'_>, decision: &FailoverDecision) -> Memb
     let mut members = Membership {
         in_sync: decision.equals.clone(),
         acks: input.assignment.acks,
+        bounds: input.assignment.bounds.clone(),
         ..Membership::default()
     };
-    for candidate in &input.candidates {
+    let answered = input
+        .candidates
+        .iter()
+        .filter(|candidate| candidate.answered);
+    for candidate in answered.clone() {
         let data = candidate.data.expect("each answer has an identity");
         let identity = match members.in_sync.contains(&candidate.node) {
             true => data.into(),
@@ -225,7 +283,7 @@ fn members_after(input: &FailoverInput<'_>, decision: &FailoverDecision) -> Memb
         members.identities.insert(candidate.node, identity);
     }
     if input.policy.mode.goes_on_alone() {
-        members.acks = members.acks.min(input.candidates.len() as u32 - 1);
+        members.acks = members.acks.min(answered.count() as u32 - 1);
     }
     members
 }

@@ -1,4 +1,4 @@
-//! Model 1: members, acknowledgements and promotion, without clocks. It checks P2 to P5.
+//! Model 1: members, acknowledgements and promotion, without clocks. It checks P2 to P6.
 //!
 //! This file has the state and the properties, and [`steps`] has the steps.
 //!
@@ -7,14 +7,16 @@
 
 mod data;
 mod decisions;
+mod lock;
 mod steps;
 
 use crate::log::{Cluster, Log, Proposal};
 use crate::rules::Rules;
 use crate::search::{Memo, Readable};
-use crate::set::{Node, PerNode, Set, Write};
+use crate::set::{Element, Node, PerNode, Set, Write};
 use data::{Data, Instance, Origins};
 use decisions::{Answers, Change, Promotion, Receipt, Reports};
+use lock::{LOCKED, LockHarm};
 use stateright::{Model, Property};
 use steps::Step;
 use tenure_core::{Mode, PrimaryPolicy};
@@ -25,10 +27,22 @@ pub struct Bounds {
     pub mode: Mode,
     pub nodes: u8,
     pub writes: u8,
-    /// Restarts and rollbacks together.
+    /// Restarts, rollbacks and replaced machines together.
     pub restarts: u8,
     /// A history ends when the last successor serves.
     pub promotions: u8,
+    pub subject: Subject,
+}
+
+/// What a search has besides the members. All of it at once would make too many states.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Subject {
+    /// Nothing. A copy that is no member and gives no answer does not exist for the leader.
+    Proof,
+    /// The bounds of dropped copies, and machines that are replaced.
+    AbsentCopies,
+    /// One replica's machine has the lock for patching.
+    PatchLock,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -45,6 +59,8 @@ pub struct State {
     instances: PerNode<Instance>,
     /// An image of each machine, from before its present boot.
     images: PerNode<Instance>,
+    /// The writes on the machines that were replaced.
+    on_former_machines: Set<Write>,
 
     written: u8,
     restarts: u8,
@@ -52,6 +68,8 @@ pub struct State {
     acknowledged: Set<Write>,
     /// The writes that a best survivor lacked, although its receipt denied that.
     concealed: Set<Write>,
+    /// The acknowledged writes that a best survivor lacked, although an absent copy had them.
+    abandoned: Set<Write>,
 }
 
 /// What the leader remembers. A new one starts without it.
@@ -97,6 +115,9 @@ enum Primary {
 
 pub const P5: &str = "P5: the primary has every acknowledged write that no receipt gives up";
 pub const TRUE_RECEIPT: &str = "a best survivor has all that survived, if its receipt says so";
+pub const P6: &str = "P6: a best survivor has every acknowledged write that any copy still has";
+pub const LOCK_BLOCKS_NOTHING: &str = "the lock for patching blocks no failover that has a proof";
+pub const LOCKED_IS_LAST: &str = "a locked machine takes over only if no other has a proof";
 
 impl State {
     fn p2(&self) -> bool {
@@ -165,6 +186,8 @@ pub struct Members {
     cluster: Cluster,
     changes: Memo<Reports, (Change, Proposal)>,
     promotions: Memo<Answers, Promotion>,
+    replacements: Memo<(Log, Node), Log>,
+    lock_harms: Memo<Answers, LockHarm>,
 }
 
 impl Members {
@@ -174,14 +197,41 @@ impl Members {
             replicas: (bounds.nodes - 1).into(),
             ..PrimaryPolicy::default()
         };
+        let cluster = Cluster::new(policy, rules);
         Self {
             bounds,
             rules,
             only: None,
-            cluster: Cluster::new(policy, rules),
+            cluster: match bounds.subject {
+                Subject::PatchLock => cluster.with_lock(LOCKED),
+                Subject::Proof | Subject::AbsentCopies => cluster,
+            },
             changes: Memo::new(),
             promotions: Memo::new(),
+            replacements: Memo::new(),
+            lock_harms: Memo::new(),
         }
+    }
+
+    fn has_absent_copies(&self) -> bool {
+        self.bounds.subject == Subject::AbsentCopies
+    }
+
+    /// What the leader has heard in its survey, if one runs.
+    fn answers(&self, state: &State) -> Option<Answers> {
+        Some(Answers {
+            log: state.log,
+            origins: state.origins,
+            survey: state.leader.survey?,
+            has_served: state.primary != Primary::Chosen,
+        })
+    }
+
+    /// Whether the lock does this harm to the choice that the leader would make now.
+    fn does_harm(&self, state: &State, harm: LockHarm) -> bool {
+        let find = |answers: &Answers| lock::harms(answers, &self.cluster, self.bounds, self.rules);
+        let answers = self.answers(state);
+        answers.is_some_and(|answers| self.lock_harms.get(answers, find).contains(&harm))
     }
 
     fn nodes(&self) -> Set<Node> {
@@ -230,6 +280,20 @@ impl Members {
                     is_new && state.log.in_sync.has(Node::B) && state.log.epoch == 1
                 },
             ),
+            example(
+                self.has_absent_copies(),
+                "a best survivor takes over beside a bounded copy that gives no answer",
+                |_, state| {
+                    let is_absent = |node| state.log.bounds[node].is_some();
+                    state.has_succeeded(Receipt::HasAllThatSurvived)
+                        && Node::ALL.into_iter().any(is_absent)
+                },
+            ),
+            example(
+                self.bounds.subject == Subject::PatchLock,
+                "the locked machine takes over with proof",
+                |_, state| state.has_succeeded(Receipt::HasAll) && state.log.primary == LOCKED,
+            ),
             example(waits, "`acks` rises", |_, state| {
                 state.is_changing(|now, next| next.acks > now.acks)
             }),
@@ -269,10 +333,12 @@ impl Model for Members {
             },
             instances,
             images: instances,
+            on_former_machines: Set::EMPTY,
             written: 0,
             restarts: 0,
             acknowledged: Set::EMPTY,
             concealed: Set::EMPTY,
+            abandoned: Set::EMPTY,
         };
         vec![state(protected), state(Log::first(Set::of(Node::A), 0))]
     }
@@ -295,6 +361,22 @@ impl Model for Members {
             Property::<Self>::always(P5, |_, state| state.p5()),
             Property::<Self>::always(TRUE_RECEIPT, |_, state| state.concealed.is_empty()),
         ];
+        match self.bounds.subject {
+            Subject::Proof => {}
+            Subject::AbsentCopies => {
+                all.push(Property::always(P6, |_, state: &State| {
+                    state.abandoned.is_empty()
+                }));
+            }
+            Subject::PatchLock => all.extend([
+                Property::<Self>::always(LOCK_BLOCKS_NOTHING, |model, state| {
+                    !model.does_harm(state, LockHarm::Blocks)
+                }),
+                Property::<Self>::always(LOCKED_IS_LAST, |model, state| {
+                    !model.does_harm(state, LockHarm::ChoosesLocked)
+                }),
+            ]),
+        }
         all.extend(self.examples());
         all.retain(|property| self.only.is_none_or(|only| only == property.name));
         all
@@ -311,7 +393,7 @@ impl Readable for Members {
 
     fn describe(state: &State) -> String {
         let (log, has) = (state.log, state.data_of_primary().writes);
-        let acknowledged = state.acknowledged | state.concealed;
+        let acknowledged = state.acknowledged | state.concealed | state.abandoned;
         format!("{log}; acknowledged are {acknowledged:?}, and the primary has {has:?}")
     }
 }

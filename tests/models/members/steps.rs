@@ -3,7 +3,7 @@
 use super::data::{Data, Instance, Restart};
 use super::decisions::{Answers, Change, Promotion, Receipt, Reports};
 use super::{Barrier, Entry, Leader, Members, Primary, State};
-use crate::log::Proposal;
+use crate::log::{Log, Proposal};
 use crate::rules::Rule;
 use crate::set::{Element, Node, Set, Write};
 use std::fmt;
@@ -90,6 +90,9 @@ impl Members {
             .map(Restart::Forgetful);
         let restarts = forgetful.chain([Restart::RolledBack]);
         steps.extend(restarts.map(|restart| Step::Restart(node, restart)));
+        if self.has_absent_copies() {
+            steps.push(Step::Restart(node, Restart::Replaced));
+        }
         // For a replica, this one would change nothing.
         if node == state.log.primary {
             steps.push(Step::Restart(node, Restart::Durable));
@@ -121,6 +124,7 @@ impl Members {
             nodes: self.nodes(),
             instances: state.instances,
             barrier: state.leader.barrier,
+            has_bounds: self.has_absent_copies(),
         };
         let decide = |reports: &Reports| reports.changes(&self.cluster, self.rules);
         let changes = self.changes.get(reports, decide);
@@ -132,7 +136,7 @@ impl Members {
     }
 
     fn change_of_primary(&self, state: &State, steps: &mut Vec<Step>) {
-        let Some(survey) = state.leader.survey else {
+        let Some(answers) = self.answers(state) else {
             return;
         };
         if state.leader.promotion.is_none() || self.rules.lack(Rule::HoldSurvey) {
@@ -144,15 +148,9 @@ impl Members {
         let serves = |node| node == state.log.primary && state.is_serving();
         let silent = self
             .nodes()
-            .filter(|node| survey[node].is_none() && !serves(node));
+            .filter(|node| answers.survey[node].is_none() && !serves(node));
         steps.extend(silent.iter().map(Step::Survey));
-        let answers = Answers {
-            log: state.log,
-            origins: state.origins,
-            survey,
-            has_served: state.primary != Primary::Chosen,
-        };
-        let decide = |answers: &Answers| answers.promotions(&self.cluster, self.rules);
+        let decide = |answers: &Answers| answers.promotions(&self.cluster, self.bounds, self.rules);
         let promotions = self.promotions.get(answers, decide);
         steps.extend(promotions.iter().copied().map(Step::Choose));
     }
@@ -187,7 +185,7 @@ impl Members {
                 state.instances[primary].data.history = state.log.epoch;
             }
             Step::GiveUp => state.leader.survey = None,
-            Step::Commit(entry) => state.commit(entry),
+            Step::Commit(entry) => state.commit(entry, self.has_absent_copies()),
             Step::Void => state.begin_revision(),
             Step::NewLeader => {
                 // Raft commits the entries of earlier leaders before the new one acts, or never.
@@ -218,6 +216,10 @@ impl Members {
             Restart::Durable | Restart::Imaged => before,
             Restart::Forgetful(data) => Instance { data, ..before },
             Restart::RolledBack => state.images[node],
+            Restart::Replaced => Instance {
+                data: Data::EMPTY,
+                ..before
+            },
         };
         if !restart.keeps_identity(self.rules) {
             found.identity = before.identity + 1;
@@ -225,10 +227,27 @@ impl Members {
         if restart == Restart::Imaged {
             state.images[node] = before;
         }
+        if restart == Restart::Replaced {
+            self.replace(state, node);
+        }
         state.instances[node] = found;
         state.restarts += 1;
         if node == state.log.primary && state.is_serving() {
             (state.primary, state.leader.barrier) = (Primary::Restarted, None);
+        }
+    }
+
+    /// The new machine joins. The former one gets no further write, and gives no further answer.
+    fn replace(&self, state: &mut State, node: Node) {
+        state.on_former_machines = state.on_former_machines | state.instances[node].data.writes;
+        state.images[node].data = Data::EMPTY;
+        state.begin_revision();
+        if let Some(survey) = &mut state.leader.survey {
+            survey[node] = None;
+        }
+        if self.rules.have(Rule::FormerMachineIsAbsentCopy) {
+            let join = |(log, node): &(Log, Node)| vec![self.cluster.replace(log, *node)];
+            state.log = self.replacements.get((state.log, node), join)[0];
         }
     }
 
@@ -241,7 +260,8 @@ impl Members {
             state.primary = Primary::Serving { acks, attached };
         }
         let is_settled = |node| log.in_sync.has(node) && state.has_named_data(node);
-        let is_needed = is_new || !log.replicas().iter().all(is_settled);
+        let may_bound = self.has_absent_copies() && log.members() != self.nodes();
+        let is_needed = is_new || may_bound || !log.replicas().iter().all(is_settled);
         state.leader.barrier = is_needed.then(|| Barrier {
             position: state.data_of_primary(),
             acks,
@@ -281,7 +301,7 @@ impl State {
         }
     }
 
-    fn commit(&mut self, entry: Entry) {
+    fn commit(&mut self, entry: Entry, has_absent_copies: bool) {
         self.begin_revision();
         self.stray.take_if(|stray| *stray == entry);
         let (promotion, origin) = match entry {
@@ -289,7 +309,16 @@ impl State {
             Entry::Promote(promotion, origin) => (promotion, origin),
         };
         if promotion.receipt == Receipt::HasAllThatSurvived {
-            self.concealed = (self.acknowledged & self.survivors()) - origin.writes;
+            self.concealed =
+                (self.acknowledged & self.writes_of(self.log.members())) - origin.writes;
+        }
+        let is_survivor = matches!(
+            promotion.receipt,
+            Receipt::HasAllThatSurvived | Receipt::SurvivedBest
+        );
+        if is_survivor && has_absent_copies {
+            let copies = self.writes_of(Set::first(3)) | self.on_former_machines;
+            self.abandoned = (self.acknowledged & copies) - origin.writes;
         }
         if promotion.receipt != Receipt::HasAll {
             self.acknowledged = self.acknowledged & origin.writes;
@@ -300,16 +329,15 @@ impl State {
         (self.primary, self.leader, self.stray) = (Primary::Chosen, Leader::default(), None);
     }
 
-    /// The writes that some member has. One that was rolled back after its answer does not count.
-    fn survivors(&self) -> Set<Write> {
+    /// The writes that one of these nodes has. A rollback after its answer does not count.
+    fn writes_of(&self, nodes: Set<Node>) -> Set<Write> {
         let has = |node| {
             self.answer(node)
                 .unwrap_or(self.instances[node])
                 .data
                 .writes
         };
-        let members = self.log.members().iter();
-        members.flat_map(|node| has(node).iter()).collect()
+        nodes.iter().flat_map(|node| has(node).iter()).collect()
     }
 
     /// The assignment gets a new revision, so the leader takes its open proposals as decided.
@@ -340,6 +368,7 @@ impl fmt::Display for Step {
             Self::Restart(node, Restart::Durable) => format!("{node:?} restarts, and has synced"),
             Self::Restart(node, Restart::Imaged) => format!("{node:?} is off, and is imaged"),
             Self::Restart(node, Restart::RolledBack) => format!("{node:?} boots from its image"),
+            Self::Restart(node, Restart::Replaced) => format!("an empty machine replaces {node:?}"),
             Self::Restart(node, Restart::Forgetful(data)) => match data == Data::EMPTY {
                 true => format!("{node:?} restarts empty"),
                 false => format!("{node:?} restarts with {:?}", data.writes),
@@ -359,6 +388,7 @@ impl fmt::Display for Step {
                 let ground = match receipt {
                     Receipt::HasAll => "with proof",
                     Receipt::HasAllThatSurvived => "with all that survived",
+                    Receipt::SurvivedBest => "as the best survivor",
                     Receipt::MayLackAny => "with a possible loss",
                 };
                 format!(
