@@ -165,8 +165,8 @@ groups:
           runbook_url: >-
             https://{{ with query "topk(1, up{job='tenure'})" }}{{ first . | label "instance" }}{{ end }}/runbook/README
 
-      # A pause and a patch are decisions, and have their own alerts. The default anti-flap window of 60 s must not fire
-      # this one.
+      # A pause and a patch are decisions, and have their own alerts. The longest pause between failovers, 60 s by
+      # default, must not fire this one.
       - alert: TenureFailoverWouldFail
         expr: |
           max by (cluster, service) (
