@@ -72,6 +72,9 @@ codes! {
     "primary-not-fenced" {
         PrimaryNotFenced = "primary-not-fenced",
     }
+    "fence-failing" {
+        FenceFailing = "fence-failing",
+    }
     "failover-unsafe" {
         ReplicasMissing = "replicas-missing",
         CopiesRestarted = "copies-restarted",
@@ -196,6 +199,7 @@ impl Serialize for RunbookCode {
 impl Problem {
     /// The entry of the runbook that says what to do about this problem.
     #[must_use]
+    #[expect(clippy::too_many_lines, reason = "one line for each problem")]
     pub fn runbook(&self) -> RunbookCode {
         use RunbookCode as Code;
         match self {
@@ -230,6 +234,7 @@ impl Problem {
             Self::ObjectiveMissed { .. } => Code::ObjectiveMissed,
             Self::ModeUnsupported { .. } => Code::NoWriteAcks,
             Self::InstanceWarns { .. } => Code::InstanceWarning,
+            Self::FenceFails { .. } => Code::FenceFailing,
             Self::FailedOver { .. } => Code::FailoverUnreviewed,
             Self::WritesLost { .. } => Code::WritesLost,
             Self::DataReplaced { .. } => Code::DataReplaced,

@@ -4,6 +4,7 @@
 //! | Test | Code |
 //! |---|---|
 //! | the agent's rights, a login at each other instance, and a comparison with it | `agent/src/audit.rs`, `agent/src/driver/profile.rs` |
+//! | the fence of its own instance, with the real files and rights | `agent/src/audit/fence.rs` |
 //! | a request for a pledge that promises nothing | `client/src/runner/pledge_probe.rs` |
 //! | each proxy's way to the instances | `agent/src/proxy/connection/probe.rs` |
 //! | a synced write to the disk, which the servers make too | `proto/host/src/disk_probe.rs` |
@@ -45,6 +46,9 @@ pub enum FaultKind {
     Pledges(NodeId),
     /// Its own instance of this service lacks something that a failover needs.
     Instance(ServiceName),
+    /// Its own instance of this service could not be fenced, or would not stay fenced across a
+    /// restart. A trial without a result counts too.
+    Fence(ServiceName),
     /// It cannot log in at the instance on `other`, so its own instance could not follow that one.
     Unreachable { service: ServiceName, other: NodeId },
     /// Its instance differs from that on `other` where they should be alike, or is alike where they

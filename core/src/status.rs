@@ -159,6 +159,8 @@ pub enum Problem {
         other: NodeName,
         why: Note,
     },
+    /// The instance on `node` could not be fenced, or would take writes after a restart.
+    FenceFails { node: NodeName, why: Note },
     /// Two instances differ in a setting or their clocks, or share an identity.
     InstancesDiffer {
         node: NodeName,

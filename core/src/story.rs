@@ -89,6 +89,7 @@ impl Problem {
         let (Self::InstanceDown { node, .. }
         | Self::InstanceUnhealthy { node, .. }
         | Self::InstanceWarns { node, .. }
+        | Self::FenceFails { node, .. }
         | Self::InstanceUnreachable { node, .. }
         | Self::ReplicaLags { node, .. }
         | Self::PledgesFail { node, .. }
@@ -250,7 +251,7 @@ impl Scene<'_> {
         match what {
             _ if is_dead(what) => self.planned_work(what.node()?),
             Problem::InstanceUnhealthy { .. } => fault_in_outage(),
-            Problem::InstanceWarns { node, .. } => {
+            Problem::InstanceWarns { node, .. } | Problem::FenceFails { node, .. } => {
                 self.fault_on(summary, node).or_else(fault_in_outage)
             }
             Problem::ReplicaLags { node, .. } => self

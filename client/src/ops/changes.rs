@@ -722,6 +722,7 @@ fn prevents_failover(finding: &FindingView, service: &ServiceName) -> bool {
         && !matches!(
             what,
             Problem::InstanceWarns { .. }
+                | Problem::FenceFails { .. }
                 | Problem::FailedOver { .. }
                 | Problem::WritesLost { .. }
                 | Problem::ObjectiveMissed { .. }

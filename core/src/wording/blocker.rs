@@ -444,6 +444,9 @@ fn advice(blocker: &Blocker) -> Option<String> {
         Blocker::SwitchoverTimedOut { step: SwitchoverStep::CheckLog, .. } => {
             "No write was paused. Check the servers and their disks with `tenure status`, and try again.".to_owned()
         }
+        Blocker::SwitchoverTimedOut { step: SwitchoverStep::Fence, .. } => {
+            "Nothing was lost. The primary's agent has not confirmed the fence, and `tenure status` or its log says why.".to_owned()
+        }
         Blocker::SwitchoverTimedOut { .. } => {
             "Nothing was lost. Check the load and the replication lag, and try again.".to_owned()
         }

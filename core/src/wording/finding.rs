@@ -223,6 +223,12 @@ impl Display for Finding {
                 },
                 quoted(why)
             ),
+            Problem::FenceFails { node, why } => write!(
+                f,
+                "The fence of {name} on {node} cannot be relied on, so a failure could leave two instances that take \
+                 writes. The agent on {node} reports: {}.",
+                why.as_str().trim_end_matches('.')
+            ),
             Problem::InstanceWarns { node, warning } => {
                 write!(
                     f,

@@ -13,6 +13,9 @@ impl TryFrom<v1::Fault> for Fault {
             None => FaultKind::Agent,
             Some(Kind::Server(api)) => FaultKind::Server(field::endpoint("server", &api)?),
             Some(Kind::Pledges(node)) => FaultKind::Pledges(node_id("pledges", node)?),
+            Some(Kind::Instance(name)) if wire.of_fence => {
+                FaultKind::Fence(field::service_name("instance", &name)?)
+            }
             Some(Kind::Instance(name)) => {
                 FaultKind::Instance(field::service_name("instance", &name)?)
             }
@@ -40,7 +43,9 @@ impl From<&Fault> for v1::Fault {
             FaultKind::Agent => None,
             FaultKind::Server(api) => Some(Kind::Server(api.to_string())),
             FaultKind::Pledges(node) => Some(Kind::Pledges(node.0)),
-            FaultKind::Instance(service) => Some(Kind::Instance(service.to_string())),
+            FaultKind::Instance(service) | FaultKind::Fence(service) => {
+                Some(Kind::Instance(service.to_string()))
+            }
             FaultKind::Unreachable { service, other } => {
                 Some(Kind::Unreachable(instance(service, other)))
             }
@@ -48,8 +53,11 @@ impl From<&Fault> for v1::Fault {
                 Some(Kind::Mismatch(instance(service, other)))
             }
         };
-        let why = fault.why.to_string();
-        Self { why, kind }
+        Self {
+            why: fault.why.to_string(),
+            kind,
+            of_fence: matches!(fault.kind, FaultKind::Fence(_)),
+        }
     }
 }
 

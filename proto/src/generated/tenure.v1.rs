@@ -5330,6 +5330,9 @@ pub struct Fault {
     /// The error, in the words of the store or the system.
     #[prost(string, tag = "1")]
     pub why: ::prost::alloc::string::String,
+    /// With `instance`: whether the trial of that instance's fence has failed.
+    #[prost(bool, tag = "7")]
+    pub of_fence: bool,
     /// Absent for a fault of the agent itself.
     #[prost(oneof = "fault::Kind", tags = "2, 3, 4, 5, 6")]
     pub kind: ::core::option::Option<fault::Kind>,

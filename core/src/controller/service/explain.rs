@@ -54,9 +54,10 @@ impl ServiceState {
         let needs_each_pledge = view
             .primary_node()
             .is_some_and(|primary| view.may_depend_on_pledges(primary));
+        let is_safe = !needs_each_pledge && paths::do_fences_work(view);
         Succession {
             is_confirmed: view.is_confirmed(),
-            successor: self.successor(view).ok().filter(|_| !needs_each_pledge),
+            successor: self.successor(view).ok().filter(|_| is_safe),
         }
     }
 

@@ -1,5 +1,5 @@
 //! Judges what the agents' tests say about the paths of a service: between its instances, for
-//! pledges, and from its proxies to its replicas.
+//! pledges, from its proxies to its replicas, and to each instance's fence.
 
 use super::View;
 use crate::{Fault, FaultKind, Millis, NodeId, Note, Problem};
@@ -29,6 +29,16 @@ pub(super) fn obstacle<'a>(view: &View<'a>, from: NodeId, to: NodeId) -> Option<
     let is_it = |fault: &&Fault| matches!(&fault.kind, FaultKind::Unreachable { service, other } if service == view.name && *other == to);
     let fault = faults(view, from).iter().find(is_it)?;
     is_up_for_long(view, to).then_some(&fault.why)
+}
+
+/// Whether no agent's trial of its fence has failed. A replica's counts too, because one that
+/// restarts writable is a second writer.
+pub(super) fn do_fences_work(view: &View<'_>) -> bool {
+    let is_of_fence =
+        |fault: &Fault| matches!(&fault.kind, FaultKind::Fence(service) if service == view.name);
+    !view
+        .nodes()
+        .any(|node| faults(view, node).iter().any(is_of_fence))
 }
 
 pub(super) fn problems(view: &View<'_>) -> Vec<Problem> {
@@ -65,6 +75,9 @@ fn problem(view: &View<'_>, own: NodeId, fault: &Fault) -> Option<Problem> {
             node,
             warning: why.to_string(),
         }),
+        FaultKind::Fence(service) => {
+            (service == view.name).then_some(Problem::FenceFails { node, why })
+        }
         FaultKind::Unreachable { service, other } => {
             let is_news = service == view.name && is_up_for_long(view, *other);
             let other = view.ctx.name_of(*other);

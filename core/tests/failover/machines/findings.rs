@@ -9,6 +9,7 @@ use tenure_core::{
     Problem, ProxyStatus, Severity,
     controller::{ControllerInput, ControllerOutput, Hearing},
     decision::{Activity, Notice},
+    summary::Survival,
 };
 
 #[test]
@@ -89,6 +90,32 @@ fn the_faults_that_an_agent_finds_in_itself_and_its_proxy_are_passed_on() {
         proxy.map(|finding| finding.severity),
         Some(Severity::Critical)
     );
+}
+
+#[test]
+fn a_service_does_not_survive_a_failure_while_the_trial_of_a_fence_fails() {
+    let mut scene = Scene::steady(&strict());
+    scene.run(3_000);
+    let mut bench = scene.bench;
+    let why = note("the helper does not respond");
+    for (number, kind, survival) in [
+        (1_000, FaultKind::Instance(service()), Survival::Yes),
+        (1_001, FaultKind::Fence(service()), Survival::No),
+    ] {
+        let mut heartbeat = beat(7, number, (5, u64::MAX), following());
+        let why = why.clone();
+        heartbeat.self_tests.faults.push(Fault { kind, why });
+        bench.beat(2, heartbeat);
+        let (now, wall, state) = (bench.now, bench.wall, &bench.state.state);
+        let judged = bench
+            .controller
+            .summarized_health(now, wall, state, &service());
+        let (health, summary) = judged.unwrap();
+        assert_eq!(summary.survival, survival);
+        let mut problems = health.findings.iter().map(|finding| &finding.what);
+        let is_named = problems.any(|what| matches!(what, Problem::FenceFails { .. }));
+        assert_eq!(is_named, survival == Survival::No);
+    }
 }
 
 /// Without the finding, `may-stop` would let the successor go.

@@ -329,6 +329,7 @@ fn self_tests() -> tenure_core::SelfTests {
         FaultKind::Server(address.clone()),
         FaultKind::Pledges(other),
         FaultKind::Instance(service.clone()),
+        FaultKind::Fence(service.clone()),
         FaultKind::Unreachable {
             service: service.clone(),
             other,
