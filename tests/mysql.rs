@@ -25,6 +25,7 @@ mod reconnects;
 mod recoveries;
 mod releases;
 mod replicas;
+mod restarts;
 mod restraint;
 mod returns;
 mod secured;

@@ -4,6 +4,7 @@
 mod archive;
 mod clients;
 mod deployment;
+mod fences;
 mod forks;
 mod members;
 mod modes;

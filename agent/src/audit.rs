@@ -4,6 +4,8 @@
 //! A replica talks only to its primary. Without this, a closed port or another password between two
 //! replicas would show only after a failover.
 
+mod fence;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -16,7 +18,7 @@ use tenure_core::{
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::driver::{InspectionFinding, OperatorTools, Profile};
+use crate::driver::{FenceStage, InspectionFinding, OperatorTools, Profile};
 
 const EVERY: Duration = Duration::from_secs(4);
 /// The pause while something is wrong. A fault is reported once two rounds in a row have found it.
@@ -44,16 +46,52 @@ struct Others {
     is_standby: bool,
     /// Whether this node's instance serves. Otherwise its own report says why it cannot be read.
     is_serving: bool,
+    /// None unless this node's instance serves.
+    fence_stage: Option<FenceStage>,
+}
+
+fn is_of_fence(fault: &Fault) -> bool {
+    matches!(fault.kind, FaultKind::Fence(_))
 }
 
 impl Audit {
     /// Runs until its future is dropped.
     pub(crate) async fn run(self, client: Client) {
         let others = watch::Sender::new(Others::default());
-        tokio::join!(self.follow(&client, &others), self.repeat(&others));
+        let stage = watch::Sender::new(None);
+        let report = |why: Option<String>| {
+            let fault = why.map(|why| Fault {
+                kind: FaultKind::Fence(self.service.clone()),
+                why: Note::truncated(&why),
+            });
+            self.replace_faults(is_of_fence, fault);
+        };
+        tokio::join!(
+            self.follow(&client, &others, &stage),
+            self.repeat(&others),
+            fence::repeat(self.tools.as_ref(), stage.subscribe(), report),
+        );
     }
 
-    async fn follow(&self, client: &Client, others: &watch::Sender<Others>) {
+    fn replace_faults(
+        &self,
+        is_outdated: fn(&Fault) -> bool,
+        new: impl IntoIterator<Item = Fault>,
+    ) {
+        self.faults.send_modify(|all| {
+            all.retain(|fault| !is_outdated(fault));
+            all.extend(new);
+            // A heartbeat has room for only so many.
+            all.sort_by_key(|fault| !is_of_fence(fault));
+        });
+    }
+
+    async fn follow(
+        &self,
+        client: &Client,
+        others: &watch::Sender<Others>,
+        stage: &watch::Sender<Option<FenceStage>>,
+    ) {
         let filter = Filter {
             kinds: [
                 RecordKind::Assignment,
@@ -67,6 +105,8 @@ impl Audit {
             let mut mirror = client.mirror(&filter);
             while let Ok(records) = mirror.next().await {
                 others.send_replace(self.others(records));
+                let now = others.borrow().fence_stage;
+                stage.send_if_modified(|before| std::mem::replace(before, now) != now);
                 let is_order = |record: &Record| matches!(record, Record::Pause(record) if record.leaving() == Some(&self.service));
                 self.leaving
                     .send_if_modified(|all| match records.values().any(is_order) {
@@ -93,6 +133,8 @@ impl Audit {
             if instance.node == self.node {
                 others.is_standby = is_standby;
                 others.is_serving = instance.report.health.serves();
+                let stage = FenceStage::of(instance, others.primary.is_some());
+                others.fence_stage = others.is_serving.then_some(stage);
             } else if instance.report.health.serves()
                 && (is_standby || others.primary == Some(instance.node))
             {
@@ -118,7 +160,7 @@ impl Audit {
                 _ => REPEAT_EVERY,
             };
             before = kinds;
-            self.faults.send_replace(found);
+            self.replace_faults(|fault| !is_of_fence(fault), found);
         }
     }
 

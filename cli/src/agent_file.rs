@@ -99,6 +99,13 @@ impl AgentFile {
         Some(DatabaseAddress { database, endpoint })
     }
 
+    /// The configuration as it would be after [`Self::save`].
+    pub fn unsaved(&self) -> Result<tenure_agent::AgentConfig, CommandError> {
+        let config = tenure_agent::AgentConfig::parse(&self.path, &self.document.to_string());
+        let config = config.and_then(|config| config.with_stores(drivers::STORES));
+        config.map_err(CommandError::invalid)
+    }
+
     pub fn add_service(&mut self, service: &ServiceName, driver: &str, endpoint: &str) {
         let keys = [
             ("name", service.as_str()),

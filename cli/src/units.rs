@@ -20,6 +20,8 @@ use tenure_core::{ServiceName, wording};
 use tenure_host::pinned::{self, Pinned};
 
 const DROP_INS: &str = "/etc/systemd/system";
+/// What `ProtectSystem=full` makes read-only for the helper.
+const PROTECTED: [&str; 4] = ["/boot", "/efi", "/etc", "/usr"];
 const HEADING: &str = "# Written by `tenure adopt`, and removed by `tenure service leave`.";
 
 /// Proof that this is root, on a machine where systemd runs the package.
@@ -79,12 +81,6 @@ impl Units {
         owns: &Path,
     ) -> Result<bool, CommandError> {
         let rights = || -> io::Result<(String, bool)> {
-            // The store has named the path, and it goes into a file that systemd obeys.
-            let is_plain = |path: &&str| {
-                path.chars().all(|character| {
-                    character.is_ascii_alphanumeric() || "/._-@".contains(character)
-                })
-            };
             let path = owns
                 .to_str()
                 .filter(is_plain)
@@ -216,6 +212,7 @@ impl Units {
         part: HelperPart,
         helper: &HelperConfig,
         setup: &UnitSetup,
+        writes_in: &[PathBuf],
     ) -> Result<bool, CommandError> {
         let unit = &helper.unit;
         let socket = format!("tenure-helper@{service}.socket");
@@ -233,11 +230,7 @@ impl Units {
         if let Some(drop_in) = &setup.drop_in {
             changed |= self.drop_in(unit, service, drop_in)?;
         }
-        // The agent has the helper write this file when the service starts. Any earlier, a restart
-        // would leave the primary read-only for good.
-        let option_file = (part.read_only_file)(unit);
-        if let Some(directory) = option_file.as_ref().and_then(|file| file.path.parent()) {
-            let text = format!("[Service]\nReadWritePaths=-{}\n", directory.display());
+        if let Some(text) = opening_sandbox(writes_in)? {
             changed |= self.drop_in("tenure-helper@.service", service, &text)?;
         }
         if part.needs_network {
@@ -245,19 +238,23 @@ impl Units {
             let name = network_drop_in_name(service);
             changed |= self.named_drop_in("tenure-helper@.service", &name, text)?;
         }
-        // systemd would keep the port of a dead server open, which delays a failover by seconds.
-        let activation = unit.replace(".service", ".socket");
-        if self.systemctl(&["is-enabled", &activation]).is_ok() {
-            self.systemctl(&["enable", unit])?;
-            self.systemctl(&["disable", "--now", &activation])?;
-            changed = true;
-        }
         Ok(changed)
     }
 
-    /// Takes back all that was set up for a service. Returns the file that makes its server start
-    /// read-only, which stays.
-    pub fn revoke(self, service: &ServiceName) -> Result<Option<PathBuf>, CommandError> {
+    /// systemd would keep the port of a dead server open, which delays a failover by seconds.
+    /// Returns whether anything has changed.
+    pub fn end_socket_activation(self, unit: &str) -> Result<bool, CommandError> {
+        let activation = unit.replace(".service", ".socket");
+        if self.systemctl(&["is-enabled", &activation]).is_err() {
+            return Ok(false);
+        }
+        self.systemctl(&["enable", unit])?;
+        self.systemctl(&["disable", "--now", &activation])
+            .map(|()| true)
+    }
+
+    /// Takes back all that was set up for a service. Returns what its helper knew, if it had one.
+    pub fn revoke(self, service: &ServiceName) -> Result<Option<HelperConfig>, CommandError> {
         let helper = fs::read_to_string(own_file(service, HELPER_FILE)).ok();
         if helper.is_some() {
             self.systemctl(&["stop", &format!("tenure-helper@{service}.socket")])?;
@@ -282,9 +279,7 @@ impl Units {
             let _never_written = fs::remove_file(own_file(service, ending));
         }
         self.systemctl(&["daemon-reload"])?;
-        Ok(helper
-            .and_then(|text| read_only_file(&text))
-            .filter(|file| file.exists()))
+        Ok(helper.and_then(|text| toml::from_str(&text).ok()))
     }
 
     fn drop_in(self, unit: &str, service: &ServiceName, text: &str) -> Result<bool, CommandError> {
@@ -332,14 +327,44 @@ pub fn own_file(service: &ServiceName, ending: &str) -> PathBuf {
     Path::new(SYSTEM_CONFIG).join(format!("{service}.{ending}"))
 }
 
-/// The file that makes a server start read-only, from the text of its helper's configuration.
-fn read_only_file(helper: &str) -> Option<PathBuf> {
-    let helper: HelperConfig = toml::from_str(helper).ok()?;
-    let part = drivers::database(&helper.driver)?.machine.helper?;
-    Some((part.read_only_file)(&helper.unit)?.path)
+/// Whether a path that a store has named may go into a file that systemd obeys.
+fn is_plain(path: &&str) -> bool {
+    path.chars()
+        .all(|character| character.is_ascii_alphanumeric() || "/._-@".contains(character))
+}
+
+/// The drop-in that lets the helper write in these directories. None if its sandbox allows that.
+fn opening_sandbox(directories: &[PathBuf]) -> Result<Option<String>, CommandError> {
+    let mut lines = String::new();
+    for directory in directories {
+        if !PROTECTED.iter().any(|top| directory.starts_with(top)) {
+            continue;
+        }
+        let path = directory.to_str().filter(is_plain).ok_or_else(|| {
+            CommandError::invalid(format!(
+                "the path {directory:?} has characters that cannot stand in a unit's file. Move that directory"
+            ))
+        })?;
+        lines += &format!("ReadWritePaths=-{path}\n");
+    }
+    Ok((!lines.is_empty()).then(|| format!("[Service]\n{lines}")))
 }
 
 /// Returns whether the file had to change.
 fn write(path: &Path, text: &str, mode: u32) -> Result<bool, CommandError> {
     write_own(path, &format!("{HEADING}\n{text}"), mode)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sandbox_opens_only_for_a_plain_path_that_it_protects() {
+        let opening = |path: &str| opening_sandbox(&["/srv".into(), path.into()]);
+        let text = opening("/usr/local/pgsql").unwrap().unwrap();
+        assert_eq!(text, "[Service]\nReadWritePaths=-/usr/local/pgsql\n");
+        assert_eq!(opening("/home/postgres").unwrap(), None);
+        assert!(opening("/usr/a\nExecStartPre=/bin/sh").is_err());
+    }
 }

@@ -98,17 +98,22 @@ impl Deployment {
             if dialect == Dialect::MariaDb {
                 self.tell(node, &["SET GLOBAL gtid_strict_mode = 1"]).await;
             }
-            let file = self.stores[&node].files.config();
-            let mut file = File::options().append(true).open(file).expect("its file");
-            writeln!(file, "{}", in_the_file(dialect)).expect("written");
             self.make_account(node, 0).await;
             self.start_agent(node).await;
         }
     }
 
+    /// As [`Self::adopt_twice`], for a server whose option file has the documented lines.
+    async fn make_account(&self, node: u64, code: i32) -> String {
+        let file = self.stores[&node].files.config();
+        let mut file = File::options().append(true).open(file).expect("its file");
+        writeln!(file, "{}", in_the_file(self.plan.dialect)).expect("written");
+        self.adopt_twice(node, code).await
+    }
+
     /// Runs `tenure adopt`, then the statements that it prints, and then `tenure adopt` again,
     /// which must end with `code`.
-    async fn make_account(&self, node: u64, code: i32) -> String {
+    async fn adopt_twice(&self, node: u64, code: i32) -> String {
         let (home, address) = (
             tempfile::tempdir().expect("a directory"),
             self.address(node),
@@ -404,6 +409,23 @@ async fn a_replica_that_somebody_has_written_to_is_not_adopted() {
             .then_some(())
     };
     deployment.until("its agent says so too", is_named).await;
+    deployment.stop().await;
+}
+
+/// Without the package there is no helper, which would write an option file.
+pub async fn a_server_that_would_restart_writable_is_refused_with_the_command_that_helps(
+    dialect: Dialect,
+) {
+    let deployment = Deployment::made_by_hand(dialect).await;
+    let said = deployment.adopt_twice(PRIMARY, 1).await;
+    assert_eq!(said.matches("CRITICAL ").count(), 1, "{said}");
+    let command = said.split('`').find(|part| part.starts_with("printf"));
+    let mut shell = tokio::process::Command::new("sh");
+    let ran = shell.args(["-c", command.expect(&said)]).status().await;
+    assert!(ran.expect("a shell").success());
+    let drop = ["SET SESSION sql_log_bin = 0", "DROP USER 'tenure'@'%'"];
+    deployment.tell(PRIMARY, &drop).await;
+    deployment.adopt_twice(PRIMARY, 0).await;
     deployment.stop().await;
 }
 

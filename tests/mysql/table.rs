@@ -5,7 +5,7 @@ use testkit::mariadb::dialect::Dialect;
 
 use super::{
     adopt, alone, differences, hands, interrupted, missing_tables, operators, purged, recoveries,
-    releases, replicas, restraint, returns, secured, settings, setup, switching,
+    releases, replicas, restarts, restraint, returns, secured, settings, setup, switching,
 };
 use crate::stores::rows;
 
@@ -28,6 +28,8 @@ macro_rules! table {
                 secured::everything_works_where_tls_is_required,
                 operators::dropped_accounts_stop_no_replica,
                 operators::ordinary_acts_lose_nothing_and_move_nothing_without_need,
+                adopt::a_server_that_would_restart_writable_is_refused_with_the_command_that_helps,
+                restarts::a_later_change_of_the_option_files_is_noticed,
                 hands::scheduled_events_move_with_the_primary,
                 settings::a_primary_that_lacks_one_acknowledgement_keeps_its_role,
                 setup::three_empty_servers_become_a_primary_and_two_replicas_that_acknowledge,

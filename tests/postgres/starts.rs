@@ -46,7 +46,7 @@ impl Deployment {
         std::fs::write(self.data(node).join("postgresql.conf"), text).expect("room");
     }
 
-    async fn order_copy(&self, of: u64, onto: u64) {
+    pub async fn order_copy(&self, of: u64, onto: u64) {
         let mut options = ReseedOptions::default();
         options.only = Some(node(onto));
         let admin = self.client.admin();

@@ -1,16 +1,15 @@
 //! What `tenure adopt` and `tenure service leave` must know of a database on its machine.
 //!
-//! The driver only describes what it needs. The command line finds the processes, writes the files
-//! and talks to systemd, in the same way for every database.
+//! The driver describes what it needs, and edits the database's own files. The command line finds
+//! the processes, writes Tenure's files and talks to systemd, in the same way for every database.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use tenure_client::store::StoreError;
+use tenure_client::store::{StoreError, WriteAccess};
 
 use super::helper::{HelperConfig, HelperOperations};
-pub use super::option_file::OptionFile;
-use super::{DriverFuture, Inspection};
+use super::{DriverFuture, Inspection, StoreFile};
 
 /// The part of a [`DriverKind`](super::DriverKind) that concerns the machine.
 #[derive(Debug)]
@@ -74,8 +73,11 @@ pub struct HelperPart {
     /// Says how to set up the server's unit. It changes nothing. The error names what the operator
     /// must install first.
     pub set_up: fn(&AdoptedServer<'_>) -> Result<UnitSetup, StoreError>,
-    /// The file that makes the server of this unit start read-only. None if there can be none.
-    pub read_only_file: fn(unit: &str) -> Option<OptionFile>,
+    /// Prepares the server's files for the fence, as root, without changing how the server runs or
+    /// starts. The error names what the operator must do, and a retry is safe.
+    pub prepare_files: PrepareFiles,
+    /// Undoes that, once no helper can be called any more. Returns sentences for the operator.
+    pub release_files: fn(&ReleasedServer<'_>, &WriteAccess) -> Result<Vec<String>, StoreError>,
     /// The page with the steps for an operator who sets the unit up by hand.
     pub guide: &'static str,
 }
@@ -92,6 +94,34 @@ pub struct AdoptedServer<'a> {
     pub helper: &'a HelperConfig,
     /// Where [`UnitSetup::login`] will be.
     pub login_file: &'a Path,
+}
+
+/// The type of [`HelperPart::prepare_files`].
+pub type PrepareFiles = for<'a> fn(
+    &'a HelperConfig,
+    &'a WriteAccess,
+) -> DriverFuture<'a, Result<PreparedFiles, StoreError>>;
+
+/// What [`HelperPart::prepare_files`] has done.
+#[derive(Debug, Default)]
+pub struct PreparedFiles {
+    /// A sentence on each change.
+    pub changes: Vec<String>,
+    /// The operator's file that has got a line from Tenure.
+    pub configuration: Option<StoreFile>,
+    /// The directories in which the helper must be able to write.
+    pub writes_in: Vec<PathBuf>,
+}
+
+/// A server that Tenure no longer manages.
+#[derive(Debug, Clone, Copy)]
+pub struct ReleasedServer<'a> {
+    /// What the helper knew of it.
+    pub helper: &'a HelperConfig,
+    /// [`PreparedFiles::configuration`], from root's record.
+    pub configuration: Option<&'a StoreFile>,
+    /// Whether it may be a replica that Tenure has managed, and so should go on starting read-only.
+    pub may_follow: bool,
 }
 
 /// What a server's unit gets. It has no `Debug`, because it may hold a password.

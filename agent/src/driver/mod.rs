@@ -32,7 +32,6 @@ mod long_step;
 pub mod machine;
 pub mod members;
 pub mod net;
-mod option_file;
 mod peer;
 pub mod process;
 mod profile;
@@ -56,7 +55,7 @@ pub use session::{
     SessionActivity, Sessions,
 };
 pub use settings::SettingsError;
-pub use tools::{Inspection, OperatorTools, PowerCutLoss, Prepared, StoreFile};
+pub use tools::{FenceStage, Inspection, OperatorTools, PowerCutLoss, Prepared, StoreFile};
 
 use std::future::Future;
 use std::path::PathBuf;

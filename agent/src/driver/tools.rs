@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::{Endpoint, Epoch};
+use tenure_core::{Endpoint, Epoch, Instance};
 
 use super::finding::InspectionFinding;
 use super::helper::HelperConfig;
@@ -24,6 +24,23 @@ pub trait OperatorTools: Send + Sync {
         &'a self,
         other: Option<&'a Endpoint>,
     ) -> DriverFuture<'a, Result<Profile, ConnectionError>>;
+
+    /// Tries, with the real files, unit and rights, whether the node's own instance could be fenced
+    /// and would take no writes after a restart. It changes nothing, and may run beside an agent.
+    /// Returns within a bounded time.
+    ///
+    /// # Errors
+    /// What would fail, and what to do. A trial without a result is an error too. A retry is safe.
+    fn try_fence(&self, stage: FenceStage) -> DriverFuture<'_, Result<(), StoreError>>;
+
+    /// Makes the instance take no writes after a restart, unless its driver's plan does that. Call
+    /// it only at [`FenceStage::Managed`].
+    ///
+    /// # Errors
+    /// Why that failed. A retry is safe.
+    fn arm_fence(&self) -> DriverFuture<'_, Result<(), StoreError>> {
+        Box::pin(async { Ok(()) })
+    }
 
     /// Makes a test write at any instance of the service, as a client would. Returns whether `acks`
     /// replicas have it. It may run beside an agent, and may take any time.
@@ -63,6 +80,29 @@ pub trait OperatorTools: Send + Sync {
         &'a mut self,
         access: &'a WriteAccess,
     ) -> DriverFuture<'a, Result<Vec<String>, StoreError>>;
+}
+
+/// How much of its fence an instance must have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FenceStage {
+    /// It has had no role yet, so nothing would make it writable again after a fenced start. It is
+    /// enough that the agent can make it start so.
+    BeforeRole,
+    /// It must take no writes after a restart.
+    Managed,
+}
+
+impl FenceStage {
+    /// The stage of an instance by the log. An agent that cannot read its instance does not say
+    /// whether that has had a role.
+    #[must_use]
+    pub fn of(instance: &Instance, has_primary: bool) -> Self {
+        let report = &instance.report;
+        match has_primary && report.health.serves() && report.facts.unmanaged.is_none() {
+            true => Self::Managed,
+            false => Self::BeforeRole,
+        }
+    }
 }
 
 /// What [`OperatorTools::prepare`] has done, and which rights an agent needs that runs as a user of

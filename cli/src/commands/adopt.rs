@@ -338,6 +338,11 @@ async fn one(
             machine::add_proxy(&store, args.options.proxy, &mut file)?;
         }
         machine::prepare(&mut store, &mut file, setup).await?;
+        if !is_fit(&store) && !is_listed {
+            machine::withdraw(&store, setup)?;
+        }
+    }
+    if is_fit(&store) {
         let with = match file.proxy(&store.service) {
             Some(listen) => format!(", with a proxy at {listen}"),
             None => String::new(),

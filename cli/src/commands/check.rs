@@ -18,7 +18,7 @@ use serde::Serialize;
 use std::fmt::Display;
 use tenure_agent::{
     Launch,
-    driver::{Inspection, InspectionFinding},
+    driver::{FenceStage, Inspection, InspectionFinding},
 };
 use tenure_core::{Severity, State};
 
@@ -178,10 +178,28 @@ async fn stores(home: &Home, config: tenure_agent::AgentConfig, state: &State) -
         Err(why) => return vec![Checked::new(Severity::Critical, "services", why)],
     };
     for (name, mut tools) in all_tools {
-        let here = match listener::check_service(&file, &record, &name).await {
+        let mut here = match listener::check_service(&file, &record, &name).await {
             Ok(()) => tools.inspect(None).await,
             Err(why) => InspectionFinding::critical(why).into(),
         };
+        if here.version.is_some() {
+            let has_primary = state
+                .assignment(&name)
+                .is_some_and(|assignment| assignment.primary.is_some());
+            let instance = state
+                .find_node(&(&own).into())
+                .and_then(|node| state.instance(&name, node.id));
+            let stage = instance.map_or(FenceStage::BeforeRole, |instance| {
+                FenceStage::of(instance, has_primary)
+            });
+            here.lacks.extend(
+                tools
+                    .try_fence(stage)
+                    .await
+                    .err()
+                    .map(InspectionFinding::critical),
+            );
+        }
         found.extend(Checked::of_instance(name.as_str(), here));
         for other in state
             .instances(&name)

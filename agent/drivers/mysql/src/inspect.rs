@@ -23,7 +23,7 @@ use crate::settings::Settings;
 use crate::sql::{self, Right, rights};
 
 /// Longer than the agent waits. A busy moment is no reason to call a store unreachable.
-const WITHIN: Duration = Duration::from_secs(2);
+pub(crate) const WITHIN: Duration = Duration::from_secs(2);
 const OLDEST_MYSQL: [u32; 3] = [8, 0, 26];
 
 /// The variables whose change applications would notice, or with which a replica stores other data
@@ -147,7 +147,7 @@ pub(crate) async fn profile(
             ))),
         }
     }
-    if let Some(helper) = &settings.helper {
+    if let Some((helper, other)) = settings.helper.as_ref().zip(other) {
         profile.lacks.extend(helper.lacks(other).await);
     }
     if other.is_none() {
@@ -211,8 +211,8 @@ fn account_in(row: &Row) -> String {
 
 pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> Inspection {
     let mut connections = connections_to(settings, other);
-    let (dialect, process) = match connections.connector.open().await {
-        Ok(conn) => (conn.dialect, connections.watching.insert(conn).id),
+    let dialect = match connections.connector.open().await {
+        Ok(conn) => connections.watching.insert(conn).dialect,
         Err(error @ ConnectionError::Denied(_)) => {
             let finding = match wrong_password(&error) {
                 Some(why) => no_account(&connections.connector, &connections.agent, why).await,
@@ -234,15 +234,9 @@ pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> In
         ))
         .into()
     };
-    let mut found = read(&mut connections, settings, dialect, other.is_none())
+    let found = read(&mut connections, settings, dialect, other.is_none())
         .await
         .unwrap_or_else(unread);
-    if other.is_none() && starts_read_only(process).await == Some(false) {
-        found.lacks.push(InspectionFinding::warning(
-            "after a restart, this instance would take writes until its agent fences it. Put `read-only = 1` into \
-             its configuration file, even on the primary. No restart is needed now",
-        ));
-    }
     connections.log_out().await;
     found
 }
@@ -518,45 +512,6 @@ fn of_status(own: &Status, attached: usize) -> Vec<InspectionFinding> {
             .map(InspectionFinding::critical),
     );
     lacks
-}
-
-/// Whether the options with which the server starts make it read-only. None if they cannot be read.
-async fn starts_read_only(process: Option<i32>) -> Option<bool> {
-    let started = procfs::process::Process::new(process?)
-        .ok()?
-        .cmdline()
-        .ok()?;
-    let files = started
-        .iter()
-        .filter(|argument| argument.starts_with("--defaults-") || *argument == "--no-defaults");
-    let mut printing = tokio::process::Command::new("my_print_defaults");
-    printing
-        .args(files)
-        .args(["mysqld", "server", "mariadb", "mariadbd"])
-        .kill_on_drop(true);
-    let printed = timeout(WITHIN, printing.output())
-        .await
-        .ok()?
-        .ok()
-        .filter(|output| output.status.success())?;
-    let options = format!(
-        "{}\0{}",
-        String::from_utf8_lossy(&printed.stdout),
-        started.join("\0")
-    )
-    .to_lowercase()
-    .replace('_', "-");
-    let value = |option: &str| {
-        Some(
-            option
-                .strip_prefix("--")?
-                .trim_start_matches("super-")
-                .strip_prefix("read-only")?
-                .to_owned(),
-        )
-    };
-    let last = options.split(['\n', '\0']).filter_map(value).next_back();
-    Some(last.is_some_and(|value| !["=0", "=off", "=false"].contains(&value.as_str())))
 }
 
 /// Whether a version of MySQL, such as `8.0.25-log`, is older than the agent supports.

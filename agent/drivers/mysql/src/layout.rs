@@ -7,6 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use tenure_agent::driver::FenceStage;
 use tenure_agent::driver::datadir::{Aside, DataLayout, remove};
 use tenure_agent::driver::helper::{BackupTasks, HelperCall, HelperTasks};
 use tenure_agent::driver::process::Owner;
@@ -14,6 +15,7 @@ use tenure_client::store::{StoreError, WriteAccess};
 use tenure_host::pinned::Pinned;
 
 use crate::facts::row::Row;
+use crate::restart;
 
 /// The files in which copy tools record the position of a copy.
 pub(crate) const COPY_SAYS: [&str; 2] = ["mariadb_backup_binlog_info", "xtrabackup_binlog_info"];
@@ -70,6 +72,10 @@ impl DataLayout for Layout {
 pub(crate) enum Task {
     /// Deletes the record of a copy's position.
     ForgetCopy,
+    /// Makes the server start read-only from now on.
+    ArmFence,
+    /// Checks that it would. This changes nothing.
+    TryFence(FenceStage),
 }
 
 impl BackupTasks for Layout {
@@ -103,11 +109,15 @@ impl HelperTasks for Layout {
         call: &HelperCall,
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
-        call.owner_of(&self.datadir)?;
         match task {
-            Task::ForgetCopy => forget_copy(&self.datadir, access),
+            Task::ForgetCopy => {
+                call.owner_of(&self.datadir)?;
+                forget_copy(&self.datadir, access);
+                Ok(())
+            }
+            Task::ArmFence => restart::arm(call.config(), access).await,
+            Task::TryFence(stage) => restart::try_in_unit(call.config(), stage).await,
         }
-        Ok(())
     }
 }
 

@@ -13,7 +13,8 @@
 //!   `SUPER` nor `READ ONLY ADMIN` (MySQL: `CONNECTION ADMIN`), because these rights write past the
 //!   fence.
 //! * The server's configuration file sets `read_only`. So a restarted server takes no writes until
-//!   the agent promotes it.
+//!   the agent promotes it. The agent asks the server's program about that every few seconds
+//!   (`restart`).
 //! * A position is the epoch written into the data, and the number of transactions (`lineage`,
 //!   `gtid`). A replica counts all transactions that it received, because it acknowledged them. It
 //!   applies them before it takes writes. Before it follows another primary, it applies them or
@@ -50,6 +51,7 @@ mod read;
 mod release;
 #[cfg(test)]
 mod released;
+mod restart;
 mod run;
 mod settings;
 mod sql;
@@ -59,7 +61,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_agent::driver::helper::{Donor, ReadOnlyStart};
+use tenure_agent::driver::helper::Donor;
 use tenure_agent::driver::process::Supervisor;
 use tenure_agent::driver::process::pid::LocalProcess;
 use tenure_agent::driver::{
@@ -67,7 +69,7 @@ use tenure_agent::driver::{
 };
 use tenure_client::store::{FenceResult, Purpose, Reconciler, Store, StoreError, WriteAccess};
 use tenure_core::store::{
-    Attempt, FenceKind, Goal, Next, Observation, Repairs, StoreRequest, Upkeep, warn,
+    Attempt, FenceKind, Goal, Next, Observation, Repairs, StoreRequest, Upkeep,
 };
 use tenure_core::{Endpoint, Epoch, Moment};
 use tokio::time::Instant;
@@ -123,8 +125,6 @@ struct Mysql {
     primary_reader: primary_gtids::PrimaryReader,
     /// Sends backups to other agents, from the first report on.
     donor: Option<Donor>,
-    /// None until the instance is managed, and without a helper.
-    read_only_start: Option<ReadOnlyStart>,
 }
 
 fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsError> {
@@ -181,7 +181,6 @@ impl Mysql {
             copied_tables: None,
             primary_reader: primary_gtids::PrimaryReader::default(),
             donor: None,
-            read_only_start: None,
         }
     }
 
@@ -276,15 +275,6 @@ impl Store for Mysql {
 
     fn report(&mut self, reading: Reading) -> Observation {
         let mut seen = self.remember(|memory, now| memory.report(&reading, now));
-        if self.read_only_start.is_none() && self.memory.is_managed() {
-            self.read_only_start = self.settings.helper.clone().map(ReadOnlyStart::begin);
-        }
-        warn(
-            &mut seen,
-            self.read_only_start
-                .as_ref()
-                .and_then(ReadOnlyStart::failure),
-        );
         let watching = self.connections.watching.as_ref();
         let process = watching.and_then(|conn| conn.id);
         if let Reading::Running(_) = reading {

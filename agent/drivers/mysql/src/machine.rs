@@ -7,19 +7,19 @@ use std::time::Duration;
 use tenure_agent::driver::InspectionFinding;
 use tenure_agent::driver::helper::HelperOperations;
 use tenure_agent::driver::machine::{
-    AdoptedServer, AgentAccount, HelperPart, MachinePart, NewAccount, OptionFile, UnitSetup,
-    is_installed,
+    AdoptedServer, AgentAccount, HelperPart, MachinePart, NewAccount, UnitSetup, is_installed,
 };
 use tenure_client::store::StoreError;
 
 use crate::facts::dialect::Dialect;
 use crate::layout::Layout;
+use crate::restart;
 
 pub(crate) const DRIVER: &str = "mysql";
 
 pub(crate) const MACHINE: MachinePart = MachinePart {
     products: &["MariaDB", "MySQL"],
-    programs: &["mariadbd", "mysqld"],
+    programs: restart::PROGRAMS,
     users: &["mysql", "mariadb"],
     account: AgentAccount::Created {
         escape,
@@ -33,7 +33,8 @@ pub(crate) const MACHINE: MachinePart = MachinePart {
         needs_network: false,
         login_file: "stop.cnf",
         set_up,
-        read_only_file,
+        prepare_files: |helper, access| Box::pin(restart::prepare(helper, access)),
+        release_files: restart::release,
         guide: "docs/reference/mysql.md",
     }),
 };
@@ -43,14 +44,6 @@ pub(crate) const MACHINE: MachinePart = MachinePart {
 const SQL_PORT: u16 = 3306;
 const COPY_PORT: u16 = 7423;
 const CLIENT_WITHIN: Duration = Duration::from_secs(30);
-/// Where distributions keep further option files of MariaDB and MySQL. The server reads the first
-/// of these last.
-const OPTION_DIRECTORIES: [&str; 3] = [
-    "/etc/mysql/mariadb.conf.d",
-    "/etc/mysql/mysql.conf.d",
-    "/etc/my.cnf.d",
-];
-const OPTION_FILE: &str = "zz-tenure.cnf";
 
 fn escape(password: &str) -> String {
     password.replace('\\', "\\\\").replace('\'', "''")
@@ -146,20 +139,6 @@ fn stop_command(dialect: Dialect, login: &Path) -> String {
          --execute=\"{statements}\" || [ $$? != 124 ] || kill -9 $$MAINPID'\n",
         login.display()
     )
-}
-
-fn read_only_file(unit: &str) -> Option<OptionFile> {
-    // Beside a unit such as `mariadb@second`, the machine's other servers would read the file too.
-    if unit.contains('@') {
-        return None;
-    }
-    let mut directories = OPTION_DIRECTORIES.iter().map(Path::new);
-    Some(OptionFile {
-        path: directories
-            .find(|directory| directory.is_dir())?
-            .join(OPTION_FILE),
-        text: "[mysqld]\nread-only = 1\n",
-    })
 }
 
 #[cfg(test)]

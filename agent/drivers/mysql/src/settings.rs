@@ -9,8 +9,8 @@ use tenure_core::{Endpoint, Period};
 
 use tenure_agent::driver::helper::{CopyLogin, Donor, Helper};
 use tenure_agent::driver::settings::{
-    CommonSettings, OnDiverged, ProcessSettings, Secret, StoreDefaults, StoreLogin, Tls, program,
-    read_secret, within,
+    CommonSettings, OnDiverged, OnRestart, ProcessSettings, Secret, StoreDefaults, StoreLogin, Tls,
+    program, read_secret, within,
 };
 use tenure_agent::driver::{InstanceAt, SettingsError};
 
@@ -38,6 +38,7 @@ struct RawSettings {
     /// Accounts that read the binary log and acknowledge nothing, such as those of change capture.
     readers: Vec<String>,
     helper: Option<Helper>,
+    on_restart: OnRestart,
     backup: Option<Vec<String>>,
     reclone: Option<Vec<String>>,
     reclone_within: Period,
@@ -55,6 +56,7 @@ impl Default for RawSettings {
             apply_within: Period::from_millis(2_000),
             readers: Vec::new(),
             helper: None,
+            on_restart: OnRestart::Fence,
             backup: None,
             reclone: None,
             reclone_within: Period::from_millis(14_400_000),
@@ -96,6 +98,7 @@ pub(crate) struct Settings {
     pub(crate) saved_bytes_max: u64,
     /// None if the agent works on the server's files itself.
     pub(crate) helper: Option<Helper>,
+    pub(crate) on_restart: OnRestart,
     /// A program that prints a physical copy of the primary's data, as an `xbstream`.
     pub(crate) backup: Option<Vec<String>>,
     /// A program of the operator that copies the primary's data.
@@ -178,6 +181,7 @@ impl Settings {
             saved_bytes_max: common.saved_bytes_max,
             save_dir: common.save_dir,
             helper: raw.helper,
+            on_restart: raw.on_restart,
             backup: argv("backup", raw.backup)?,
             reclone: argv("reclone", raw.reclone)?,
             reclone_within: within("reclone_within", raw.reclone_within, 1_000, 604_800_000)?,

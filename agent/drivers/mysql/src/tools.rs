@@ -2,8 +2,10 @@
 
 use tenure_agent::driver::health::ProbeWriter;
 use tenure_agent::driver::helper::HelperConfig;
+use tenure_agent::driver::settings::OnRestart;
 use tenure_agent::driver::{
-    DriverFuture, Inspection, InstanceAt, Journal, OperatorTools, Prepared, Profile, SettingsError,
+    DriverFuture, FenceStage, Inspection, InstanceAt, Journal, OperatorTools, Prepared, Profile,
+    SettingsError,
     net::{ConnectionError, host_and_port},
 };
 use tenure_client::store::{StoreError, WriteAccess};
@@ -12,15 +14,17 @@ use tenure_core::{Endpoint, Epoch};
 use crate::connection::process::Process;
 use crate::connection::{Connector, On};
 use crate::facts::Notes;
-use crate::layout::Layout;
+use crate::layout::{Layout, Task};
 use crate::release::Release;
 use crate::run::probe::RowWriter;
 use crate::settings::Settings;
-use crate::{inspect, machine, sql};
+use crate::{inspect, machine, restart, sql};
 
 struct Tools {
     instance: InstanceAt,
     settings: Settings,
+    /// It remembers the server's process, because the search for that is slow.
+    own: Connector,
 }
 
 pub(crate) fn make(
@@ -28,7 +32,13 @@ pub(crate) fn make(
     table: toml::Table,
 ) -> Result<Box<dyn OperatorTools>, SettingsError> {
     let settings = Settings::parse(&instance, table)?;
-    Ok(Box::new(Tools { instance, settings }))
+    let mut own = Connector::new(&settings);
+    own.within = inspect::WITHIN;
+    Ok(Box::new(Tools {
+        instance,
+        settings,
+        own,
+    }))
 }
 
 impl OperatorTools for Tools {
@@ -47,6 +57,27 @@ impl OperatorTools for Tools {
         other: Option<&'a Endpoint>,
     ) -> DriverFuture<'a, Result<Profile, ConnectionError>> {
         Box::pin(inspect::profile(&self.settings, other))
+    }
+
+    fn try_fence(&self, stage: FenceStage) -> DriverFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            match (self.settings.on_restart, &self.settings.helper) {
+                (OnRestart::Leave, _) => Ok(()),
+                (OnRestart::Fence, Some(helper)) => {
+                    helper.ask_about_fence(Task::TryFence(stage)).await
+                }
+                (OnRestart::Fence, None) => self.try_without_helper().await,
+            }
+        })
+    }
+
+    fn arm_fence(&self) -> DriverFuture<'_, Result<(), StoreError>> {
+        Box::pin(async {
+            match (self.settings.on_restart, &self.settings.helper) {
+                (OnRestart::Fence, Some(helper)) => helper.ask_about_fence(Task::ArmFence).await,
+                (OnRestart::Fence, None) | (OnRestart::Leave, _) => Ok(()),
+            }
+        })
     }
 
     fn test_write<'a>(
@@ -87,6 +118,20 @@ impl OperatorTools for Tools {
 }
 
 impl Tools {
+    async fn try_without_helper(&self) -> Result<(), StoreError> {
+        let mut connections = inspect::connections_to(&self.settings, None);
+        // Only the connector of the node's own instance looks for its process.
+        connections.connector = self.own.clone();
+        let places = connections.query(On::Watching, &sql::file_places()).await;
+        let process = connections.watching.as_ref().and_then(|conn| conn.id);
+        connections.log_out().await;
+        let places = places
+            .map_err(|why| why.about(&self.settings.endpoint, "reading the paths of its files"))?
+            .concat();
+        let datadir = places.first().map(|row| row.text("datadir").into());
+        restart::try_process(process.zip(datadir)).await
+    }
+
     async fn releasing(&self) -> Result<Release<'_>, StoreError> {
         let (journal, _) = Journal::<Notes>::open(&self.instance);
         Release::open(

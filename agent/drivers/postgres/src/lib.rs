@@ -8,7 +8,8 @@
 //!
 //! * **The fence ends all processes** (`host/processes.rs`), because no setting makes a primary
 //!   refuse every write. The server then starts as a standby of nobody. `standby.signal` exists at
-//!   all times, which a running primary ignores, so any restart is a fence too.
+//!   all times, which a running primary ignores, so any restart is a fence too. The agent tries all
+//!   of this every few seconds (`host/trial.rs`).
 //! * So a server is promoted at most once in an epoch, and each epoch has one timeline. **A
 //!   position is that timeline and an LSN** (`facts/history.rs`). A standby counts the WAL that it
 //!   has received, because it has acknowledged it, and replays it before it takes writes. After a

@@ -9,11 +9,11 @@ use tenure_agent::driver::helper::HelperOperations;
 use tenure_agent::driver::machine::{
     AdoptedServer, AgentAccount, HelperPart, MachinePart, NewAccount, UnitSetup,
 };
-use tenure_agent::driver::process::pid;
+use tenure_agent::driver::process::{UserRights, pid};
 use tenure_client::store::StoreError;
 
 use crate::facts::Layout;
-use crate::host::PROGRAMS;
+use crate::host::{PROGRAMS, prepare_files};
 
 pub(crate) const DRIVER: &str = "postgres";
 
@@ -34,7 +34,11 @@ pub(crate) const MACHINE: MachinePart = MachinePart {
         needs_network: true,
         login_file: "pgpass",
         set_up,
-        read_only_file: |_| None,
+        prepare_files: |helper, access| {
+            Box::pin(async move { prepare_files(&helper.layout()?, helper.user, access).await })
+        },
+        // A released standby still needs its password file.
+        release_files: |_, _| Ok(Vec::new()),
         guide: "docs/reference/postgres.md",
     }),
 };
@@ -98,8 +102,7 @@ async fn create_account(account: NewAccount<'_>) -> Option<()> {
 /// A promotion removes `standby.signal`, and the machine may lose power before the agent has made
 /// it again. The password file exists only once the agent manages the server.
 fn set_up(server: &AdoptedServer<'_>) -> Result<UnitSetup, StoreError> {
-    let layout: Layout =
-        (server.helper.layout.clone().try_into()).map_err(std::io::Error::other)?;
+    let layout: Layout = server.helper.layout()?;
     // The server has named this path, and it goes into a file that systemd obeys.
     let is_plain = |path: &Path| {
         let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-".contains(byte);
@@ -112,8 +115,10 @@ fn set_up(server: &AdoptedServer<'_>) -> Result<UnitSetup, StoreError> {
         )));
     }
     let (user, passfile) = (server.helper.user, layout.passfile());
+    // Without its group, the user may not reach the files, and the command would do nothing.
+    let group = UserRights::of_data(&layout.datadir, user)?.group();
     let drop_in = format!(
-        "[Service]\nExecStartPre=-+/usr/bin/setpriv --reuid={user} --regid={NOGROUP} --clear-groups /bin/sh -c \
+        "[Service]\nExecStartPre=-+/usr/bin/setpriv --reuid={user} --regid={group} --clear-groups /bin/sh -c \
          '[ ! -e {passfile} ] || [ ! -e {data}/PG_VERSION ] || touch {data}/standby.signal'\n",
         passfile = passfile.display(),
         data = layout.datadir.display(),

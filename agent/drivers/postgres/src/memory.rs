@@ -319,10 +319,7 @@ impl Memory {
         jobs.end_pause(Job::EndRecovery);
         self.known.is_left_stopped = false;
         notes.postmaster = Some(postmaster);
-        notes.layout = Some(Layout {
-            datadir: own.server.datadir.clone(),
-            bindir: own.server.bindir.clone(),
-        });
+        notes.layout = Some(Layout::of(&own.server));
     }
 
     fn see_role(&mut self, own: &Snapshot, now: Moment) {

@@ -6,21 +6,11 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use tenure_agent::driver::settings::{
-    CommonSettings, OnDiverged, ProcessSettings, StoreDefaults, StoreLogin, Tls, read_secret,
-    within,
+    CommonSettings, OnDiverged, OnRestart, ProcessSettings, StoreDefaults, StoreLogin, Tls,
+    read_secret, within,
 };
 use tenure_agent::driver::{InstanceAt, SettingsError};
 use tenure_core::{Endpoint, Period};
-
-/// What the agent does if a restart would make the instance take writes without a promotion.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum OnRestart {
-    /// The agent keeps the fence in a file that the instance's configuration includes.
-    Fence,
-    /// The agent leaves the configuration file alone.
-    Leave,
-}
 
 /// The names that `rename-command` has given, by the usual name.
 #[derive(Debug, Clone, Default, Deserialize)]

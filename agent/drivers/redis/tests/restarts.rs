@@ -7,8 +7,8 @@ use tenure_core::{Health, Position, Writes};
 
 use super::server::Server;
 use super::setup::{
-    BOUND, Group, IDLE, PLAIN, driver, endpoint, following, permission, position, promote, see,
-    see_linked, sees,
+    BOUND, Group, IDLE, PLAIN, driver, endpoint, fence_fault, following, permission, position,
+    promote, see, see_linked, sees,
 };
 
 /// A short timeout for links, because the links in these tests never come up.
@@ -231,16 +231,14 @@ async fn an_unwritable_configuration_file_is_reported() {
     std::fs::remove_dir_all(&directory).unwrap();
     let mut own = driver(&server, PLAIN);
     promote(&mut own, 1).await;
-    let warned = |seen: &Observation| seen.facts.warning.is_some();
-    let seen = see(&mut own, "the warning", warned).await;
-    let said = seen.note.as_str();
+    let seen = would_start(&mut own, "unfenced").await;
+    let said = fence_fault(&server).await.unwrap();
     assert!(
         said.contains("if Redis is restarted without its agent, it may take writes at once"),
         "{said}"
     );
     assert!(said.contains("redis.conf cannot be read"), "{said}");
     assert_eq!(seen.health, Health::Healthy, "it serves as it should");
-    assert_eq!(seen.attributes.get("restart"), Some("unfenced"));
 }
 
 /// Puppet puts its template back at each run, and restarts Redis if the file was different.
@@ -258,12 +256,14 @@ async fn the_configuration_gets_one_line_once_and_its_loss_is_reported() {
     assert_eq!(read(), format!("{template}{line}\n"));
 
     std::fs::write(&file, &template).unwrap();
-    let seen = would_start(&mut own, "unfenced").await;
-    assert!(seen.note.as_str().contains(&line), "{}", seen.note);
+    would_start(&mut own, "unfenced").await;
+    let said = fence_fault(&server).await.unwrap();
+    assert!(said.contains(&line), "{said}");
     assert_eq!(read(), template);
 
     std::fs::write(&file, format!("{template}{line}\n")).unwrap();
     would_start(&mut own, "fenced").await;
+    assert_eq!(fence_fault(&server).await, None);
 }
 
 #[tokio::test]

@@ -53,6 +53,14 @@ pub fn driver(server: &Server, settings: &str) -> Reconciler {
     made.expect("the settings are right").reconciler
 }
 
+/// What the agent's trial of the fence finds wrong with an instance that has a role.
+pub async fn fence_fault(server: &Server) -> Option<String> {
+    let make = tenure_redis::KIND.tools.unwrap();
+    let tools = make(instance(server), PLAIN.parse().unwrap()).unwrap();
+    let tried = tools.try_fence(tenure_agent::driver::FenceStage::Managed);
+    tried.await.err().map(|why| why.to_string())
+}
+
 /// Does what `tenure service leave` does on one node.
 pub async fn release(server: &Server) -> Result<Vec<String>, StoreError> {
     let make = tenure_redis::KIND.tools.unwrap();

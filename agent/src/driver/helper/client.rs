@@ -9,14 +9,23 @@ use serde::{Deserialize, Serialize};
 use tenure_client::store::{StoreError, WriteAccess};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixStream;
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 use super::frames::{Chunks, Task, line, receive};
 use crate::driver::datadir::{Aside, DataLayout};
 
 /// How long the helper may take to start, or to read the next part of a file.
 pub const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+
+/// How long the trial of a fence may take.
+const TRIED_WITHIN: Duration = Duration::from_secs(10);
+/// How long systemd may take to forget a task that has answered.
+const FORGOTTEN_WITHIN: Duration = Duration::from_millis(200);
+
+/// systemd names a task after the caller and the socket's count of connections, and refuses a name
+/// that is in use. The trials of two databases count alike, so they must take turns.
+static TURN: Mutex<Option<Instant>> = Mutex::const_new(None);
 
 /// A driver's setting `helper`, which `tenure adopt` writes.
 ///
@@ -66,6 +75,32 @@ impl Helper {
         within: Duration,
         _: &WriteAccess,
     ) -> Result<Answer, StoreError> {
+        self.answer(task, within).await
+    }
+
+    /// Carries out a task of the driver that tries or arms the fence, and so changes neither the
+    /// running server nor its data.
+    ///
+    /// # Errors
+    /// The helper's failure, or the lack of an answer. A retry is safe.
+    pub async fn ask_about_fence<Answer: DeserializeOwned>(
+        &self,
+        task: impl Serialize,
+    ) -> Result<Answer, StoreError> {
+        let mut turn = TURN.lock().await;
+        if let Some(previous) = *turn {
+            tokio::time::sleep_until(previous + FORGOTTEN_WITHIN).await;
+        }
+        let answer = self.answer(task, TRIED_WITHIN).await;
+        *turn = Some(Instant::now());
+        answer
+    }
+
+    async fn answer<Answer: DeserializeOwned>(
+        &self,
+        task: impl Serialize,
+        within: Duration,
+    ) -> Result<Answer, StoreError> {
         let task = Task::OfDriver(serde_json::to_value(task).map_err(io::Error::from)?);
         let mut answer = Vec::new();
         let running = async { receive(self.begin(&task).await?, &mut answer).await };
@@ -84,11 +119,6 @@ impl Helper {
 
     /// Carries out a task that changes the server's data.
     async fn run(&self, task: Task, within: Duration, _: &WriteAccess) -> Result<(), StoreError> {
-        self.finish(task, within).await
-    }
-
-    /// Carries out a task that has no output.
-    async fn finish(&self, task: Task, within: Duration) -> Result<(), StoreError> {
         let running = async { receive(self.begin(&task).await?, tokio::io::sink()).await };
         let ended = tokio::time::timeout(within, running).await;
         Ok(ended.map_err(|_| StoreError::timed_out("the helper", within))??)
@@ -99,49 +129,6 @@ impl Helper {
         io::Error::other(format!(
             "the helper at {socket} does not respond ({why}). Run `tenure adopt` as root"
         ))
-    }
-}
-
-/// Has the helper make the server start read-only, and tries again until that has worked. Dropping
-/// this value ends the tries.
-///
-/// Begin only once the instance has a role. Before that, nothing would make a restarted primary
-/// writable again.
-#[derive(Debug)]
-pub struct ReadOnlyStart {
-    task: JoinHandle<()>,
-    failure: watch::Receiver<Option<String>>,
-}
-
-impl ReadOnlyStart {
-    const RETRY_AFTER: Duration = Duration::from_secs(5);
-
-    /// Must be called within a tokio runtime.
-    #[must_use]
-    pub fn begin(helper: Helper) -> Self {
-        let (failures, failure) = watch::channel(None);
-        let task = tokio::spawn(async move {
-            while let Err(why) = helper.finish(Task::StartReadOnly, ANSWER_WITHIN).await {
-                failures.send_replace(Some(format!(
-                    "after a restart, the server would take writes until its agent has fenced it, because {why}"
-                )));
-                tokio::time::sleep(Self::RETRY_AFTER).await;
-            }
-            failures.send_replace(None);
-        });
-        Self { task, failure }
-    }
-
-    /// The warning for operators, while the latest try has failed.
-    #[must_use]
-    pub fn failure(&self) -> Option<String> {
-        self.failure.borrow().clone()
-    }
-}
-
-impl Drop for ReadOnlyStart {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 

@@ -37,8 +37,6 @@ pub(super) enum Task {
     },
     /// Puts the old data back after half a swap, and starts the server.
     UndoSwap(Aside),
-    /// Makes the server start read-only from now on.
-    StartReadOnly,
     /// One of the tasks that the driver defines.
     OfDriver(serde_json::Value),
 }

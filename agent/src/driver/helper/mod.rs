@@ -6,8 +6,8 @@
 //! what the database's user has, and not root.
 //!
 //! [`HelperTasks`] are a driver's own. With [`BackupTasks`] it also gets those for reading a file,
-//! sending and receiving a backup, swapping the data directory, and making the server start
-//! read-only. Its [`DataLayout`] names the files and the programs for them.
+//! sending and receiving a backup, and swapping the data directory. Its [`DataLayout`] names the
+//! files and the programs for them.
 //!
 //! [`DataLayout`]: super::datadir::DataLayout
 
@@ -16,7 +16,7 @@ mod frames;
 mod serve;
 mod transfer;
 
-pub use client::{ANSWER_WITHIN, Helper, ReadOnlyStart, open};
+pub use client::{ANSWER_WITHIN, Helper, open};
 pub use serve::{
     BackupTasks, HelperCall, HelperConfig, HelperOperations, HelperTasks, serve_helper,
 };

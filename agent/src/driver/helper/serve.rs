@@ -1,10 +1,11 @@
 //! The helper's own process. It runs as root, and trusts neither the agent nor the database's user.
 
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -16,8 +17,8 @@ use tokio::net::UnixStream;
 
 use super::frames::{Task, line, read_line, receive, send_chunks, send_outcome};
 use crate::driver::datadir::{self, DataLayout, StreamEnd, beside};
-use crate::driver::option_file::OptionFile;
-use crate::driver::process::{Owner, RunningProgram};
+use crate::driver::process::program::{self, CommandSpec};
+use crate::driver::process::{Owner, RunningProgram, failed};
 use crate::driver::{DriverFuture, DriverKind};
 
 /// The file that `tenure adopt` writes for the helper.
@@ -36,6 +37,39 @@ pub struct HelperConfig {
     pub layout: toml::Table,
 }
 
+impl HelperConfig {
+    const SHOWN_WITHIN: Duration = Duration::from_secs(5);
+
+    /// The driver's part of this file.
+    ///
+    /// # Errors
+    /// It is that of another driver, or damaged.
+    pub fn layout<L: HelperTasks>(&self) -> Result<L, StoreError> {
+        Ok(self.layout.clone().try_into().map_err(io::Error::other)?)
+    }
+
+    /// What systemd has loaded for the server's unit, as lines of the form `PROPERTY=VALUE`.
+    ///
+    /// # Errors
+    /// What `systemctl` has said. A retry is safe.
+    pub async fn show_unit(&self, properties: &[&str]) -> Result<String, StoreError> {
+        let properties = format!("--property={}", properties.join(","));
+        let argv = ["systemctl", "show", &properties, "--", &self.unit].map(str::to_owned);
+        let shown = program::run(CommandSpec {
+            argv: &argv,
+            verb: None,
+            environment: &[],
+            within: Self::SHOWN_WITHIN,
+            output_max: 1 << 20,
+        });
+        let shown = shown.await?;
+        match shown.status.success() {
+            true => Ok(shown.output),
+            false => Err(failed(&argv, &shown.complaint)),
+        }
+    }
+}
+
 /// What the helper does for one driver.
 ///
 /// `self` comes from root's record, but the server has named the paths in it. A task comes from the
@@ -47,7 +81,7 @@ pub trait HelperTasks: DeserializeOwned + Send + Sync + 'static {
     type Answer: Serialize + Send;
 
     /// Carries out a task as root. It must ask [`HelperCall::owner_of`] before it touches a
-    /// directory.
+    /// directory, unless it does that as the database's user.
     ///
     /// # Errors
     /// Why the task has failed. The agent gets the text.
@@ -111,12 +145,8 @@ pub async fn serve_helper(
         let file = open_config(config)?;
         let config: HelperConfig =
             toml::from_str(&io::read_to_string(&file)?).map_err(io::Error::other)?;
-        let (operations, read_only_file) = part_of(&config, kinds)?;
-        let call = HelperCall {
-            config,
-            file,
-            read_only_file,
-        };
+        let operations = operations_of(&config, kinds)?;
+        let call = HelperCall { config, file };
         operations.0(task, &call, &mut stream).await
     };
     let outcome: Result<(), StoreError> = serving.await;
@@ -132,7 +162,7 @@ async fn carry_out_own<L: HelperTasks>(
         let why = "the helper has no such task for this driver";
         return Err(StoreError::Blocked(why.to_owned()));
     };
-    let layout: L = (call.config.layout.clone().try_into()).map_err(io::Error::other)?;
+    let layout: L = call.config.layout()?;
     let task = serde_json::from_value(task).map_err(io::Error::from)?;
     let access = WriteAccess::for_operator();
     let answer = layout.carry_out(task, call, &access).await?;
@@ -144,7 +174,7 @@ async fn carry_out<L: BackupTasks>(
     call: &HelperCall,
     stream: &mut Stream,
 ) -> Result<(), StoreError> {
-    let layout: L = (call.config.layout.clone().try_into()).map_err(io::Error::other)?;
+    let layout: L = call.config.layout()?;
     let (datadir, access) = (layout.datadir(), &WriteAccess::for_operator());
     match task {
         Task::Read(path) => {
@@ -186,20 +216,14 @@ async fn carry_out<L: BackupTasks>(
             datadir::undo_half_a_swap(datadir, aside, access)?;
             call.systemctl("start").await
         }
-        Task::StartReadOnly => match &call.read_only_file {
-            Some(file) => write_option_file(file)
-                .map_err(|why| StoreError::file("cannot write", &file.path, why)),
-            None => Ok(()),
-        },
         Task::OfDriver(_) => carry_out_own::<L>(task, call, stream).await,
     }
 }
 
-/// The driver's tasks, and the file that makes its server start read-only.
-fn part_of(
+fn operations_of(
     config: &HelperConfig,
     kinds: &[DriverKind],
-) -> Result<(HelperOperations, Option<OptionFile>), StoreError> {
+) -> Result<HelperOperations, StoreError> {
     let driver = &config.driver;
     let kind = kinds.iter().find(|kind| kind.name == driver);
     let part = kind.and_then(|kind| kind.machine?.helper).ok_or_else(|| {
@@ -207,27 +231,7 @@ fn part_of(
             "the helper has no tasks for the driver {driver}. Run `tenure adopt` again"
         ))
     })?;
-    Ok((part.operations, (part.read_only_file)(&config.unit)))
-}
-
-/// The driver has chosen both the path and the text. The agent chooses only the moment.
-fn write_option_file(file: &OptionFile) -> io::Result<()> {
-    let text = format!(
-        "# Written by Tenure when the service started. See `tenure service leave`.\n{}",
-        file.text
-    );
-    let is_public = file
-        .path
-        .metadata()
-        .is_ok_and(|found| found.mode() & 0o004 != 0);
-    if is_public && pinned::read_text(&file.path, 1 << 20).is_ok_and(|present| present == text) {
-        return Ok(());
-    }
-    let entry = pinned::Pinned::entry(&file.path)?;
-    tenure_host::durable::write(&entry.path(), text.as_bytes())?;
-    let written = entry.open(File::options().read(true))?;
-    written.set_permissions(Permissions::from_mode(0o644))?;
-    written.sync_all()
+    Ok(part.operations)
 }
 
 /// Whoever can change this file chooses the unit that root stops, and the user as which it runs
@@ -249,11 +253,15 @@ pub struct HelperCall {
     config: HelperConfig,
     /// The configuration's file, which is also the lock.
     file: File,
-    /// The file that makes the server start read-only, if it can have one.
-    read_only_file: Option<OptionFile>,
 }
 
 impl HelperCall {
+    /// What root has recorded of the server.
+    #[must_use]
+    pub fn config(&self) -> &HelperConfig {
+        &self.config
+    }
+
     /// The owner of a directory, as whom to run a program in it.
     ///
     /// # Errors

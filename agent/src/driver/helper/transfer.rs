@@ -174,12 +174,8 @@ impl Helper {
         }
     }
 
-    /// What would keep the helper from copying the instance at `other`, or from working at all.
-    pub async fn lacks(&self, other: Option<&Endpoint>) -> Option<InspectionFinding> {
-        let Some(other) = other else {
-            let why = tokio::fs::metadata(&self.socket).await.err()?;
-            return Some(InspectionFinding::warning(self.absent(&why)));
-        };
+    /// What would keep the helper from copying the instance at `other`.
+    pub async fn lacks(&self, other: &Endpoint) -> Option<InspectionFinding> {
         let at = copy_endpoint(self, other)?;
         let why = net::knock(&at, Instant::now() + KNOCK_WITHIN).await.err()?;
         Some(InspectionFinding::warning(format!(

@@ -4,8 +4,6 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::Stdio;
 
-use rustix::process::{Gid, Uid};
-use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use tenure_client::store::StoreError;
 use tenure_host::pinned::Pinned;
 use tenure_host::program::ProcessGroup;
@@ -38,45 +36,6 @@ impl Owner {
             group: found.gid(),
             mode: found.mode(),
         })
-    }
-
-    /// The id of the user.
-    #[must_use]
-    pub fn user(self) -> u32 {
-        self.user
-    }
-
-    /// Does blocking work on a thread of its own, which root first gives to this user for good. So
-    /// neither a link nor a path from the database lets the work, or a program that it starts, do
-    /// more than that user can. The work goes on if the future is dropped.
-    ///
-    /// # Errors
-    /// That of `work`, or this process is neither root nor the owner.
-    pub async fn act<T: Send + 'static>(
-        self,
-        work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
-    ) -> Result<T, StoreError> {
-        let (tell, outcome) = tokio::sync::oneshot::channel();
-        let body = move || {
-            let became = self.take_over_thread().map_err(|why| StoreError::Local {
-                what: format!("cannot act as the database's user ({})", self.user),
-                why: why.to_string(),
-            });
-            let _forgotten = tell.send(became.and_then(|()| work()));
-        };
-        let thread = std::thread::Builder::new().name("tenure-owner".to_owned());
-        thread.spawn(body)?;
-        outcome.await.map_err(std::io::Error::other)?
-    }
-
-    fn take_over_thread(self) -> rustix::io::Result<()> {
-        let (user, group) = (Uid::from_raw(self.user), Gid::from_raw(self.group));
-        if rustix::process::geteuid() == user {
-            return Ok(());
-        }
-        set_thread_groups(&[])?;
-        set_thread_res_gid(group, group, group)?;
-        set_thread_res_uid(user, user, user)
     }
 
     /// Whether this user owns a file. The server names its own files, and must not get root to

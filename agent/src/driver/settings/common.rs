@@ -159,6 +159,16 @@ impl<'de> Deserializer<'de> for KeyReader<'_> {
     }
 }
 
+/// Who sees to it that a restarted instance takes no writes before a promotion.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum OnRestart {
+    /// The agent, which also checks that all the time.
+    Fence,
+    /// The operator. The agent neither writes nor checks the instance's configuration.
+    Leave,
+}
+
 #[cfg(test)]
 mod tests {
     use tenure_core::ServiceName;

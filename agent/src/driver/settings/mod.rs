@@ -5,7 +5,7 @@ mod secret;
 mod store;
 mod tls;
 
-pub use common::{CommonSettings, StoreDefaults};
+pub use common::{CommonSettings, OnRestart, StoreDefaults};
 pub use secret::{Secret, StoreLogin, read_secret};
 pub use store::{OnDiverged, ProcessSettings, StoreSetting, Treatment, settings_table};
 pub use tls::{Pem, Tls, TlsCheck, TlsSettings, days_left};

@@ -10,12 +10,13 @@ use crate::{
     units::{Units, own_file},
 };
 use std::net::{SocketAddr, TcpListener};
+use tenure_agent::Launch;
 use tenure_agent::driver::{
-    InspectionFinding,
+    FenceStage, InspectionFinding,
     helper::HelperConfig,
     machine::{AdoptedServer, AgentAccount, HelperPart, NewAccount},
 };
-use tenure_client::store::WriteAccess;
+use tenure_client::store::{StoreError, WriteAccess};
 use toml_edit::InlineTable;
 
 /// Adds the proxy, or moves it to the address that the operator has given. Only a durable proxy is
@@ -132,12 +133,41 @@ pub(super) async fn create_account(store: &mut Store, setup: &mut Setup<'_>) {
     }
 }
 
-/// What cannot be prepared becomes a warning among the store's findings.
+/// Prepares the machine, and tries the store's fence as the agent will. What fails becomes a
+/// critical finding of the store.
 pub(super) async fn prepare(
     store: &mut Store,
     file: &mut AgentFile,
     setup: &mut Setup<'_>,
 ) -> Result<(), CommandError> {
+    let mut outcome = set_up(store, file, setup).await?;
+    if outcome.is_ok() {
+        let all = Launch::new(file.unsaved()?).tools();
+        if let Some(tools) = all.map_err(CommandError::invalid)?.get(&store.service) {
+            outcome = tools.try_fence(FenceStage::BeforeRole).await;
+        }
+    }
+    store
+        .found
+        .lacks
+        .extend(outcome.err().map(InspectionFinding::critical));
+    Ok(())
+}
+
+/// Takes back what [`prepare`] has done to the units, for a store that is refused. Its files have
+/// no effect, and stay, because the advice may be to include one.
+pub(super) fn withdraw(store: &Store, setup: &Setup<'_>) -> Result<(), CommandError> {
+    setup
+        .units
+        .map_or(Ok(()), |units| units.revoke(&store.service).map(drop))
+}
+
+/// The inner error is the reason why the store cannot be adopted.
+async fn set_up(
+    store: &mut Store,
+    file: &mut AgentFile,
+    setup: &mut Setup<'_>,
+) -> Result<Result<(), StoreError>, CommandError> {
     let unit = find::process_at(store.address).and_then(|process| process.unit);
     if let Some((units, unit)) = setup.units.zip(unit)
         && units.stop_agent_before(&store.service, &unit)?
@@ -152,8 +182,7 @@ pub(super) async fn prepare(
             let what = format!(
                 "after a restart without its agent, this instance may take writes, because {why}"
             );
-            store.found.lacks.push(InspectionFinding::warning(what));
-            return super::record(store, None, setup);
+            return Ok(Err(StoreError::Blocked(what)));
         }
     };
     super::record(store, prepared.reads.clone(), setup)?;
@@ -162,7 +191,7 @@ pub(super) async fn prepare(
         .iter()
         .for_each(|change| setup.report.changed(change));
     let Some(units) = setup.units else {
-        return Ok(());
+        return Ok(Ok(()));
     };
     if let Some((reads, owns)) = prepared.reads.map(|file| file.path).zip(prepared.owns)
         && units.grant_files(&store.service, &reads, &owns)?
@@ -176,7 +205,7 @@ pub(super) async fn prepare(
         units.systemctl(&["try-restart", "tenure-agent"])?;
     }
     match (store.database.machine.helper, prepared.helper) {
-        (Some(part), Some(config)) => add_helper(store, part, &config, units, file, setup).await?,
+        (Some(part), Some(config)) => return add_helper(store, part, &config, units, file, setup).await,
         (Some(part), None) => store.found.lacks.push(InspectionFinding::warning(format!(
             "this server does not run in a systemd unit named after it, so the agent gets no helper, and cannot rebuild it \
              after a crash. See {}",
@@ -184,7 +213,7 @@ pub(super) async fn prepare(
         ))),
         (None, _) => {}
     }
-    Ok(())
+    Ok(Ok(()))
 }
 
 async fn add_helper(
@@ -194,7 +223,7 @@ async fn add_helper(
     units: Units,
     file: &mut AgentFile,
     setup: &mut Setup<'_>,
-) -> Result<(), CommandError> {
+) -> Result<Result<(), StoreError>, CommandError> {
     let server = AdoptedServer {
         version: store.found.version.as_deref().unwrap_or_default(),
         address: store.address,
@@ -203,6 +232,15 @@ async fn add_helper(
         login_file: &own_file(&store.service, part.login_file),
     };
     let unit = (part.set_up)(&server).map_err(CommandError::invalid)?;
+    let files = match (part.prepare_files)(config, &WriteAccess::for_operator()).await {
+        Ok(files) => files,
+        Err(why) => return Ok(Err(why)),
+    };
+    super::record(store, files.configuration, setup)?;
+    files
+        .changes
+        .iter()
+        .for_each(|change| setup.report.changed(change));
     let credentials = super::config(setup)?.credentials_file();
     let mut helper = InlineTable::from_iter([
         ("socket", Units::helper_socket(&store.service)),
@@ -212,12 +250,13 @@ async fn add_helper(
         helper.insert("copy_port", i64::from(port).into());
     }
     file.add_setting(&store.service, "helper", helper.into());
-    if units.prepare_server(&store.service, part, config, &unit)? {
+    let is_new = units.prepare_server(&store.service, part, config, &unit, &files.writes_in)?;
+    if units.end_socket_activation(&config.unit)? || is_new {
         setup.report.changed(format!(
             "Prepared {} for a crash: once the service has started, it restarts read-only, and can be rebuilt through tenure-helper. {}",
             store.service, unit.remark
         ));
         store.found = store.tools.inspect(None).await;
     }
-    Ok(())
+    Ok(Ok(()))
 }

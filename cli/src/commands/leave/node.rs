@@ -1,17 +1,19 @@
 //! Gives this machine's databases back.
 
 use crate::{
-    adoption::AdoptionRecord, agent, agent_file::AgentFile, exit::CommandError, home::Home,
-    listener, units::Units,
+    adoption::{AdoptedDatabase, AdoptionRecord},
+    agent,
+    agent_file::AgentFile,
+    drivers,
+    exit::CommandError,
+    home::Home,
+    listener,
+    units::Units,
 };
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{fs, path::PathBuf, time::Duration};
 use tenure_agent::{
     AgentConfig, Launch, ProxyRequest,
-    driver::{Inspection, OperatorTools},
+    driver::{Inspection, OperatorTools, helper::HelperConfig, machine::ReleasedServer},
 };
 use tenure_client::{ops::OpsErrorKind, store::WriteAccess};
 use tenure_core::{ServiceName, State};
@@ -108,8 +110,13 @@ impl Node {
                     let _has_no_proxy = released.send(config.proxy_dir()).await;
                     said.push(format!("{service} has left Tenure on this machine."));
                     said.extend(done.iter().map(|line| format!("  {line}")));
-                    if let Some(file) = self.forget(&config, &service)? {
-                        said.extend(settle_read_only(&file, &found)?);
+                    let record = AdoptionRecord::read(&self.file).unwrap_or_default();
+                    if let Some(helper) = self.forget(&config, &service)? {
+                        said.extend(release_files(
+                            &helper,
+                            record.databases.get(&service),
+                            &found,
+                        )?);
                     }
                 }
                 Err(why) if Instant::now() >= until => {
@@ -290,7 +297,7 @@ impl Node {
         &self,
         config: &AgentConfig,
         service: &ServiceName,
-    ) -> Result<Option<PathBuf>, CommandError> {
+    ) -> Result<Option<HelperConfig>, CommandError> {
         let mut file = AgentFile::read(&self.file)?;
         file.remove_service(service);
         file.save()?;
@@ -333,18 +340,25 @@ impl Node {
     }
 }
 
-/// Removes the option file that makes a server start read-only, if that server is known to be the
-/// primary.
-fn settle_read_only(file: &Path, found: &Inspection) -> Result<Option<String>, CommandError> {
-    if found.version.is_some() && found.follows.is_none() {
-        return fs::remove_file(file)
-            .map(|()| None)
-            .map_err(CommandError::local);
-    }
-    Ok(Some(format!(
-        "  {} stays, so that this replica starts read-only",
-        file.display()
-    )))
+/// Undoes what the adoption has done to the files of a server with a helper. Returns sentences on
+/// that.
+fn release_files(
+    helper: &HelperConfig,
+    adopted: Option<&AdoptedDatabase>,
+    found: &Inspection,
+) -> Result<Vec<String>, CommandError> {
+    let Some(part) = drivers::database(&helper.driver).and_then(|database| database.machine.helper)
+    else {
+        return Ok(Vec::new());
+    };
+    let server = ReleasedServer {
+        helper,
+        configuration: adopted.and_then(|adopted| adopted.configuration.as_ref()),
+        may_follow: found.version.is_none() || found.follows.is_some(),
+    };
+    let done = (part.release_files)(&server, &WriteAccess::for_operator());
+    let done = done.map_err(CommandError::local)?;
+    Ok(Vec::from_iter(done.iter().map(|line| format!("  {line}"))))
 }
 
 /// None if the servers do not answer this node.

@@ -23,7 +23,7 @@ use tenure_core::{CopyNeed, Endpoint, Epoch, Position};
 use crate::settings::Settings;
 use jobs::{Job, Jobs};
 use names::StandbyList;
-use snapshot::{Snapshot, Values};
+use snapshot::{Server, Snapshot, Values};
 
 /// Where a server has its files and its programs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +35,13 @@ pub(crate) struct Layout {
 impl Layout {
     /// How the name of [`Self::passfile`] ends.
     pub(crate) const PASSFILE: &str = "tenure-pgpass";
+
+    pub(crate) fn of(server: &Server) -> Self {
+        Self {
+            datadir: server.datadir.clone(),
+            bindir: server.bindir.clone(),
+        }
+    }
 
     /// The file with the password for the primary. It lies outside the data directory, so that
     /// neither a backup nor a clone of the standby can log in under the standby's name.

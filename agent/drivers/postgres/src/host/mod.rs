@@ -1,16 +1,19 @@
 //! What the agent does on the server's machine, past the server: it ends its processes, and changes
 //! its files.
 //!
-//! Each [`Task`] runs as the database's user, either in the agent or in the helper. Root does
-//! nothing but call `systemctl` for the server's unit. So the paths that the server has named, and
-//! the values that come from the agent, give nobody more than that user has.
+//! Each [`Task`] runs as the database's user, either in the agent or in the helper. Root only
+//! calls `systemctl` for the server's unit, and exchanges two directories of that user where the
+//! user cannot (`places.rs`). So the paths that the server has named, the links on the way to them,
+//! and the values that come from the agent give nobody more than that user has.
 
 mod archive;
 mod exit;
+mod places;
 mod processes;
 mod recovery;
 mod replace;
 mod segment;
+mod trial;
 
 use std::fs::File;
 use std::io::Read as _;
@@ -20,19 +23,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tenure_agent::driver::datadir::{Aside, beside};
+use tenure_agent::driver::FenceStage;
+use tenure_agent::driver::datadir::Aside;
 use tenure_agent::driver::disk::on_disk;
 use tenure_agent::driver::helper::{ANSWER_WITHIN, HelperCall, HelperTasks};
-use tenure_agent::driver::process::Owner;
+use tenure_agent::driver::process::UserRights;
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_host::file_lock::FileLock;
 
 use crate::facts::snapshot::Values;
 use crate::facts::wal::{Lsn, SegmentRange, SegmentSize};
-use crate::facts::{Layout, Notes};
+use crate::facts::{Layout, Notes, Postmaster};
 use crate::memory::Stopped;
 use crate::settings::Settings;
 pub(crate) use exit::{ExitProof, find_postmaster};
+pub(crate) use places::prepare as prepare_files;
+pub(crate) use processes::GONE_WITHIN;
 
 /// The names of a server's processes.
 pub(crate) const PROGRAMS: &[&str] = &["postgres", "postmaster"];
@@ -44,6 +50,11 @@ const SHUTS_DOWN_WITHIN: Duration = Duration::from_secs(300);
 /// It has no `Debug`, because it may hold a password.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Task {
+    /// Checks that the next two would work for the server with this postmaster. It changes nothing.
+    Try {
+        postmaster: i32,
+        stage: FenceStage,
+    },
     /// Ends all processes, and makes the next start that of a standby. With a time, it first tries
     /// a fast shutdown for that long.
     Stop(Option<Duration>),
@@ -151,7 +162,7 @@ struct Lock {
 
 impl Lock {
     fn take(datadir: &Path, ending: &str) -> Result<Self, StoreError> {
-        let path = beside(datadir, ending);
+        let path = places::near(datadir, ending);
         let mut options = File::options();
         let opened = options
             .read(true)
@@ -180,8 +191,14 @@ impl Lock {
 impl Layout {
     /// Blocks until the task is done.
     fn work(&self, task: Task, access: &WriteAccess) -> Result<Answer, StoreError> {
-        let datadir = &self.datadir;
+        // Through a link, a copy would land on another disk, and then replace the link.
+        let real = &Self {
+            datadir: places::real(&self.datadir)?,
+            bindir: self.bindir.clone(),
+        };
+        let datadir = &real.datadir;
         match task {
+            Task::Try { postmaster, stage } => trial::of_files(self, postmaster, stage)?,
             Task::Stop(orderly) => {
                 let stopped = processes::stop(datadir, orderly, access)?;
                 // The fence holds on a full disk too, because the next start needs this file.
@@ -208,19 +225,19 @@ impl Layout {
                 return Ok(Answer::Stuck);
             }
             Task::WatchStart(_) => {}
-            Task::EndRecovery => recovery::end(self, access)?,
+            Task::EndRecovery => recovery::end(real, access)?,
             Task::WritePassfile(text) => {
-                let file = self.passfile();
+                let file = places::near(&self.datadir, Self::PASSFILE);
                 tenure_host::durable::write(&file, text.as_bytes())
                     .map_err(|why| StoreError::file("cannot write", &file, why))?;
             }
             Task::CompleteSegment => segment::complete(datadir, access)?,
-            Task::Rewind { source, settings } => replace::rewind(self, &source, &settings, access)?,
+            Task::Rewind { source, settings } => replace::rewind(real, &source, &settings, access)?,
             Task::Fetch {
                 source,
                 mib_per_second,
-            } => replace::fetch(self, &source, mib_per_second, access)?,
-            Task::Swap { aside, settings } => replace::swap(self, aside, &settings, access)?,
+            } => replace::fetch(real, &source, mib_per_second, access)?,
+            Task::Swap { .. } => return Err(std::io::Error::other("a swap may need root").into()),
             Task::Rearchive {
                 size,
                 segments,
@@ -233,9 +250,14 @@ impl Layout {
     }
 
     /// Ends the server's processes, unless they belong to an earlier rewind that is still running.
-    async fn shut_down_as(&self, owner: Owner, access: &WriteAccess) -> Result<(), StoreError> {
+    async fn shut_down_as(
+        &self,
+        owner: &UserRights,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
         let (datadir, access) = (self.datadir.clone(), access.clone());
         let shut_down = move || {
+            let datadir = places::real(&datadir)?;
             let _locked = Lock::of_data(&datadir)?;
             processes::stop(&datadir, Some(SHUTS_DOWN_WITHIN), &access).map(drop)
         };
@@ -244,12 +266,44 @@ impl Layout {
 
     async fn work_as(
         &self,
-        owner: Owner,
+        owner: &UserRights,
         task: Task,
         access: &WriteAccess,
     ) -> Result<Answer, StoreError> {
+        if let Task::Swap { aside, settings } = task {
+            let swapped = replace::swap(self, owner, aside, settings, access).await;
+            return swapped.map(|()| Answer::Done);
+        }
         let (layout, access) = (self.clone(), access.clone());
         owner.act(move || layout.work(task, &access)).await
+    }
+
+    /// Tries the fence of the server with these files, through the helper if there is one.
+    pub(crate) async fn try_fence(
+        self,
+        settings: &Settings,
+        postmaster: &Postmaster,
+        stage: FenceStage,
+    ) -> Result<(), StoreError> {
+        let pid = postmaster.pid;
+        if let Some(helper) = &settings.helper {
+            let task = Task::Try {
+                postmaster: pid,
+                stage,
+            };
+            return helper.ask_about_fence::<Answer>(task).await.map(drop);
+        }
+        let trying = async {
+            let owner = self.owner(postmaster.user).await?;
+            owner.act(move || trial::of_files(&self, pid, stage)).await
+        };
+        let tried = tokio::time::timeout(ANSWER_WITHIN, trying).await;
+        tried.map_err(|_| StoreError::timed_out("the trial of the fence", ANSWER_WITHIN))?
+    }
+
+    async fn owner(&self, user: u32) -> Result<UserRights, StoreError> {
+        let datadir = self.datadir.clone();
+        on_disk(move || UserRights::of_data(&datadir, user)).await
     }
 }
 
@@ -263,7 +317,10 @@ impl HelperTasks for Layout {
         call: &HelperCall,
         access: &WriteAccess,
     ) -> Result<Answer, StoreError> {
-        let owner = call.owner_of(&self.datadir)?;
+        let owner = &UserRights::of_data(&self.datadir, call.config().user)?;
+        if matches!(task, Task::Try { .. }) {
+            trial::of_unit(call.config()).await?;
+        }
         if matches!(
             task,
             Task::EndRecovery | Task::Rewind { .. } | Task::Swap { .. }
@@ -304,9 +361,10 @@ impl Host {
     /// Carries out a task. It goes on if the future is dropped.
     pub(crate) async fn ask(&self, task: Task, access: &WriteAccess) -> Result<Answer, StoreError> {
         let within = match task {
-            Task::Stop(orderly) => orderly.unwrap_or_default() + processes::GONE_WITHIN * 2,
+            Task::Stop(orderly) => orderly.unwrap_or_default() + GONE_WITHIN * 2,
             Task::Start(_) => self.settings.common.process.start_within,
-            Task::WatchStart(_)
+            Task::Try { .. }
+            | Task::WatchStart(_)
             | Task::WritePassfile(_)
             | Task::CompleteSegment
             | Task::Rearchive { .. } => ANSWER_WITHIN,
@@ -323,17 +381,9 @@ impl Host {
             return Err(StoreError::Stalled { what });
         };
         let working = async {
-            let datadir = layout.datadir.clone();
-            let owner = on_disk(move || Owner::of(&datadir)).await?;
-            // The server has named this directory, and must not name that of another user.
-            if owner.user() != user {
-                return Err(StoreError::file(
-                    "cannot work in",
-                    &layout.datadir,
-                    "it does not belong to the database's user",
-                ));
-            }
-            layout.work_as(owner, task, access).await
+            layout
+                .work_as(&layout.owner(user).await?, task, access)
+                .await
         };
         let ended = tokio::time::timeout(within, working).await;
         ended.map_err(|_| StoreError::timed_out("the work on the server's files", within))?

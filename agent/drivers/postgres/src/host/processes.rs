@@ -6,14 +6,14 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use procfs::process::{Process, all_processes};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tenure_client::store::{StoreError, WriteAccess};
 
 use super::{Control, PROGRAMS};
 use crate::memory::Stopped;
 
 /// How long processes may take to exit after SIGKILL.
-pub(super) const GONE_WITHIN: Duration = Duration::from_secs(2);
+pub(crate) const GONE_WITHIN: Duration = Duration::from_secs(2);
 /// How long they get after SIGQUIT. A process that is stopped does not act on that signal.
 const QUITS_WITHIN: Duration = Duration::from_millis(200);
 /// How long the senders get after the last record of a fast shutdown. They wait for every standby,
@@ -30,15 +30,18 @@ fn parent_of(process: &Process) -> Option<i32> {
     (PROGRAMS.contains(&stat.comm.as_str()) && stat.state != 'Z').then_some(stat.ppid)
 }
 
+/// As [`parent_of`], but only for a process in this data directory, whose path has no link.
+fn works_in(process: &Process, datadir: &Path) -> Option<i32> {
+    process.cwd().ok().filter(|cwd| cwd == datadir)?;
+    parent_of(process)
+}
+
 impl Family {
     /// Every process of a server works in its data directory. The children have sessions of their
     /// own, and another parent once the postmaster is gone.
     fn of(datadir: &Path) -> Self {
         let datadir = datadir.canonicalize().unwrap_or(datadir.to_owned());
-        let member = |process: Process| {
-            process.cwd().ok().filter(|cwd| *cwd == datadir)?;
-            Some((process.pid, parent_of(&process)?))
-        };
+        let member = |process: Process| Some((process.pid, works_in(&process, &datadir)?));
         let all = all_processes().into_iter().flatten().flatten();
         Self(all.filter_map(member).collect())
     }
@@ -87,6 +90,12 @@ pub(super) fn replay(datadir: &Path) -> Option<Process> {
     family
         .filter_map(|pid| Process::new(pid).ok())
         .find(is_replay)
+}
+
+/// Whether [`stop`] would find this process, and could signal it.
+pub(super) fn could_stop(datadir: &Path, pid: i32) -> bool {
+    let is_found = Process::new(pid).is_ok_and(|process| works_in(&process, datadir).is_some());
+    is_found && Pid::from_raw(pid).is_some_and(|pid| test_kill_process(pid).is_ok())
 }
 
 /// Returns once all processes are gone. With `orderly`, a fast shutdown gets that long first.

@@ -13,9 +13,10 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
 
-use tenure_agent::driver::datadir::{beside, remove};
+use tenure_agent::driver::datadir::remove;
 use tenure_client::store::{StoreError, WriteAccess};
 
+use super::places::near;
 use super::replace::{Starts, run, set_starts};
 use super::{Lock, SHUTS_DOWN_WITHIN, processes};
 use crate::facts::Layout;
@@ -60,7 +61,7 @@ fn newest_timeline(datadir: &Path) -> Option<u32> {
 /// again, also if this is interrupted.
 pub(super) fn end(layout: &Layout, access: &WriteAccess) -> Result<(), StoreError> {
     let datadir = &layout.datadir;
-    let (links, options) = (beside(datadir, LINKS), datadir.join("postmaster.opts"));
+    let (links, options) = (near(datadir, LINKS), datadir.join("postmaster.opts"));
     let lock = Lock::of_data(datadir)?;
     let options = fs::read_to_string(&options)
         .map_err(|why| StoreError::file("cannot read", &options, why))?;

@@ -10,10 +10,12 @@ use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use rustix::fs::{CWD, RenameFlags, renameat_with};
-use tenure_agent::driver::datadir::{Aside, NEW, beside, remove};
+use tenure_agent::driver::datadir::{Aside, NEW, remove};
+use tenure_agent::driver::disk::on_disk;
+use tenure_agent::driver::process::UserRights;
 use tenure_client::store::{StoreError, WriteAccess};
 
+use super::places::{self, near};
 use super::{Lock, SHUTS_DOWN_WITHIN, make_standby, processes};
 use crate::facts::Layout;
 use crate::facts::snapshot::Values;
@@ -98,8 +100,8 @@ fn copy_configuration(from: &Path, to: &Path) -> io::Result<()> {
 /// Returns the directory with the instance's own configuration.
 fn put_configuration_aside(datadir: &Path) -> Result<PathBuf, StoreError> {
     let (kept, new) = (
-        beside(datadir, CONFIGURATION),
-        beside(datadir, "tenure-conf-new"),
+        near(datadir, CONFIGURATION),
+        near(datadir, "tenure-conf-new"),
     );
     let keep = || {
         fs::DirBuilder::new()
@@ -195,7 +197,7 @@ pub(super) fn fetch(
     mib_per_second: u16,
     access: &WriteAccess,
 ) -> Result<(), StoreError> {
-    let copy = beside(&layout.datadir, NEW);
+    let copy = near(&layout.datadir, NEW);
     let lock = Lock::of_copy(&layout.datadir)?;
     remove(&copy, access)?;
     let rate = format!("--max-rate={mib_per_second}M");
@@ -214,35 +216,71 @@ pub(super) fn fetch(
     run(layout, "pg_basebackup", &arguments, &lock)
 }
 
-pub(super) fn swap(
-    layout: &Layout,
+/// A copy that lies ready in the place of the old data, while neither may be used.
+struct Staged {
+    /// The real data directory.
+    datadir: PathBuf,
     aside: Aside,
-    settings: &Values,
+    /// The instance's own configuration.
+    kept: PathBuf,
+    _locks: [Lock; 2],
+}
+
+impl Staged {
+    fn new(
+        datadir: PathBuf,
+        aside: Aside,
+        settings: &Values,
+        access: &WriteAccess,
+    ) -> Result<Self, StoreError> {
+        let (copy, old) = (near(&datadir, NEW), near(&datadir, aside.ending()));
+        let locks = [Lock::of_data(&datadir)?, Lock::of_copy(&datadir)?];
+        set_starts(&datadir, Starts::Barred)?;
+        processes::stop(&datadir, Some(SHUTS_DOWN_WITHIN), access)?;
+        let kept = put_configuration_aside(&datadir)?;
+        configure(&copy, &kept, settings)?;
+        for aside in aside.emptied() {
+            remove(&near(&datadir, aside.ending()), access)?;
+        }
+        fs::rename(&copy, &old).map_err(|why| StoreError::file("cannot rename", &copy, why))?;
+        Ok(Self {
+            datadir,
+            aside,
+            kept,
+            _locks: locks,
+        })
+    }
+
+    /// Call it after the exchange.
+    fn finish(self, access: &WriteAccess) -> Result<(), StoreError> {
+        set_starts(&near(&self.datadir, self.aside.ending()), Starts::Allowed)?;
+        remove(&self.kept, access)
+    }
+}
+
+pub(super) async fn swap(
+    layout: &Layout,
+    rights: &UserRights,
+    aside: Aside,
+    settings: Values,
     access: &WriteAccess,
 ) -> Result<(), StoreError> {
-    let datadir = &layout.datadir;
-    let (copy, old) = (beside(datadir, NEW), beside(datadir, aside.ending()));
-    let _locked = (Lock::of_data(datadir)?, Lock::of_copy(datadir)?);
-    set_starts(datadir, Starts::Barred)?;
-    processes::stop(datadir, Some(SHUTS_DOWN_WITHIN), access)?;
-    let kept = put_configuration_aside(datadir)?;
-    configure(&copy, &kept, settings)?;
-    for aside in aside.emptied() {
-        remove(&beside(datadir, aside.ending()), access)?;
-    }
-    // Whenever this is interrupted, the data directory is either the old one or the new one.
-    let exchange = || {
-        fs::rename(&copy, &old)?;
-        renameat_with(CWD, &old, CWD, datadir, RenameFlags::EXCHANGE)?;
-        File::open(datadir.parent().unwrap_or(datadir))?.sync_all()
+    let (datadir, users_access) = (layout.datadir.clone(), access.clone());
+    let as_far_as_the_user_can = move || {
+        let staged = Staged::new(places::real(&datadir)?, aside, &settings, &users_access)?;
+        if places::has_annex(&staged.datadir) {
+            return Ok(Some(staged));
+        }
+        places::exchange_beside(&staged.datadir, aside, &users_access)?;
+        staged.finish(&users_access).map(|()| None)
     };
-    exchange().map_err(|why| {
-        StoreError::file(
-            "cannot replace the data directory (which must not be a mount point)",
-            datadir,
-            why,
-        )
-    })?;
-    set_starts(&old, Starts::Allowed)?;
-    remove(&kept, access)
+    let Some(staged) = rights.act(as_far_as_the_user_can).await? else {
+        return Ok(());
+    };
+    let (user, roots_access) = (rights.user(), access.clone());
+    let exchange = move || {
+        places::exchange_with_annex(&staged.datadir, aside, user, &roots_access).map(|()| staged)
+    };
+    let (staged, access) = (on_disk(exchange).await?, access.clone());
+    rights.act(move || staged.finish(&access)).await
 }

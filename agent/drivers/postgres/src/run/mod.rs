@@ -3,6 +3,7 @@
 mod depose;
 mod jobs;
 pub(crate) mod probe;
+mod stop;
 mod tail;
 
 use std::time::Duration;
@@ -19,7 +20,7 @@ use crate::facts::names::{StandbyList, slot_of};
 use crate::facts::snapshot::{Setting, Values};
 use crate::facts::wal::Lsn;
 use crate::facts::{Facts, Reading};
-use crate::host::{Answer, Host, Task};
+use crate::host::{Host, Task};
 use crate::memory::{FenceOrder, Stopped};
 use crate::plan::{SlotOrder, Step};
 use crate::sql::{self, Statement};
@@ -292,22 +293,13 @@ impl Postgres {
         );
     }
 
-    /// Ends all processes of the server, and proves that by other means than the task's own.
     async fn stop(
         &mut self,
         orderly: Option<Duration>,
         access: &WriteAccess,
     ) -> Result<Stopped, StoreError> {
         self.own = None;
-        let answer = self.host().ask(Task::Stop(orderly), access).await?;
-        match answer {
-            Answer::Stopped(stopped) if self.exit.is_gone_soon().await => Ok(stopped),
-            Answer::Stopped(_) | Answer::Done | Answer::LeftStopped | Answer::Stuck => Err(StoreError::Stalled {
-                what: "a process of the server still runs, but was not found in its data directory. Check that this \
-                       directory has the user and the group of the server"
-                    .to_owned(),
-            }),
-        }
+        stop::stop(&self.host(), &self.connector, &self.exit, orderly, access).await
     }
 
     pub(crate) async fn fence_server(

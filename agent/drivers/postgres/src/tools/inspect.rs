@@ -174,7 +174,7 @@ impl Inspected {
             advice.push(InspectionFinding::warning(what).repaired_by(statements));
         }
         let device = |path: &std::path::Path| path.metadata().ok().map(|found| found.dev());
-        let devices = device(&server.datadir).zip(server.datadir.parent().and_then(device));
+        let devices = device(&server.datadir).zip(device(&server.datadir.join("..")));
         if self.details.has_tablespaces || devices.is_some_and(|(own, above)| own != above) {
             advice.push(InspectionFinding::warning(
                 "the agent cannot replace this server's data with a copy, because it has tablespaces or its data \

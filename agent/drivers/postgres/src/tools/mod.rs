@@ -10,7 +10,8 @@ use tenure_agent::driver::helper::HelperConfig;
 use tenure_agent::driver::net::{ConnectionError, host_and_port};
 use tenure_agent::driver::process::pid::{self, LocalProcess};
 use tenure_agent::driver::{
-    DriverFuture, Inspection, InstanceAt, OperatorTools, Prepared, Profile, SettingsError,
+    DriverFuture, FenceStage, Inspection, InstanceAt, OperatorTools, Prepared, Profile,
+    SettingsError,
 };
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::{Endpoint, Epoch};
@@ -61,16 +62,12 @@ impl Tools {
             .clone()
             .or(own)
             .or_else(|| debians_unit(&found.details.config_file))?;
-        let layout = Layout {
-            datadir: server.datadir.clone(),
-            bindir: server.bindir.clone(),
-        };
         Some(HelperConfig {
             driver: crate::machine::DRIVER.to_owned(),
             unit: Some(unit).filter(|unit| is_unit_name(unit))?,
             user: postmaster.user,
             socket: Default::default(),
-            layout: toml::Table::try_from(layout).ok()?,
+            layout: toml::Table::try_from(Layout::of(server)).ok()?,
         })
     }
 }
@@ -112,11 +109,22 @@ impl OperatorTools for Tools {
             let mut profile = found.profile(&self.settings);
             if other.is_none() {
                 profile.lacks = found.lacks(&self.settings);
-                if let Some(helper) = &self.settings.helper {
-                    profile.lacks.extend(helper.lacks(None).await);
-                }
             }
             Ok(profile)
+        })
+    }
+
+    fn try_fence(&self, stage: FenceStage) -> DriverFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            let found = self.read(None).await;
+            let found = found.map_err(|why| {
+                why.about(&self.connector.endpoint, "reading the paths of its files")
+            })?;
+            let server = &found.own.server;
+            let postmaster = find_postmaster(server)
+                .ok_or_else(|| StoreError::Blocked(crate::read::NOT_LOCAL.to_owned()))?;
+            let layout = Layout::of(server);
+            layout.try_fence(&self.settings, &postmaster, stage).await
         })
     }
 

@@ -90,8 +90,8 @@ impl Paused {
 pub(crate) enum Restart {
     /// It takes no writes until its agent promotes it.
     Fenced,
-    /// It may take writes at once. The text says why, and what to do.
-    Unfenced(String),
+    /// It may take writes at once. The trial of the fence says why.
+    Unfenced,
     /// The agent has not read the file yet.
     #[default]
     Unknown,
@@ -102,20 +102,9 @@ impl Restart {
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Fenced => "fenced",
-            Self::Unfenced(_) => "unfenced",
+            Self::Unfenced => "unfenced",
             Self::Unknown => "unknown",
         }
-    }
-
-    /// The warning about an instance that may take writes as soon as it is started without its
-    /// agent.
-    pub(crate) fn warning(&self) -> Option<String> {
-        let Self::Unfenced(why) = self else {
-            return None;
-        };
-        Some(format!(
-            "if Redis is restarted without its agent, it may take writes at once, because {why}"
-        ))
     }
 }
 

@@ -27,7 +27,6 @@ pub(super) fn observation(memory: &Memory, facts: &Facts, now: Moment) -> Observ
         attributes.insert("restart".to_owned(), restart.name().to_owned());
         remarks.extend(warnings.bypass.clone().filter(|_| facts.takes_writes()));
         remarks.extend(memory.stream.warning(&facts.own));
-        remarks.extend(restart.warning());
         reported.warning = (!remarks.is_empty()).then(|| Note::truncated(&remarks.join("; ")));
     }
     add_bars(facts, &mut reported, &mut remarks);

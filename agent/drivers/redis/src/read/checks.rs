@@ -7,6 +7,7 @@ use std::time::Duration;
 use redis::Value;
 use tenure_agent::driver::health::{ConnectionLimit, LimitAction, MARK, Readiness};
 use tenure_agent::driver::process::pid::{LocalProcess, is_local};
+use tenure_agent::driver::settings::OnRestart;
 use tenure_agent::driver::settings::TlsCheck;
 use tenure_core::ServiceName;
 use tokio::time::Instant;
@@ -21,7 +22,7 @@ use crate::facts::account::PREFIX;
 use crate::facts::answers::{CheckOrder, Findings};
 use crate::facts::info::Process;
 use crate::facts::{MoreClients, Warnings};
-use crate::settings::{OnRestart, Settings};
+use crate::settings::Settings;
 
 /// The commands that a change of role needs. The last one is only for accounts.
 const NEEDED: [&str; 6] = ["replicaof", "client", "role", "script", "psync", "acl"];

@@ -5,13 +5,15 @@
 //! That configuration belongs to the operator, so the agent checks every second that the line is
 //! still there.
 
+use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use tenure_agent::driver::FenceStage;
 use tenure_agent::driver::health::Every;
-use tenure_host::pinned;
+use tenure_host::pinned::{self, Pinned};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -34,6 +36,8 @@ pub(crate) enum FileError {
     Elsewhere,
     #[error("{} cannot be read ({}). Run `tenure adopt` as root, which gives the agent the rights", .0.display(), .1)]
     Unreadable(PathBuf, #[source] io::Error),
+    #[error("the agent cannot write {} ({}). Run `tenure adopt` as root, which gives it the rights", .0.display(), .1)]
+    NotOwn(PathBuf, #[source] io::Error),
     #[error("{} cannot be changed ({})", .0.display(), .1)]
     Unchangeable(PathBuf, #[source] io::Error),
     #[error(
@@ -48,7 +52,7 @@ pub(crate) enum FileError {
         .0.display()
     )]
     NotAdopted(PathBuf),
-    #[error("{} lacks the fence, which the agent is about to write", .0.display())]
+    #[error("{} lacks the fence, and the agent has not written it again. Check its disk, and run `tenure adopt` as root", .0.display())]
     Empty(PathBuf),
     #[error("{} does not end with the line `{}`. Put it there, and into any template (see docs/guides/redis.md)", .0.file.display(), .0.include_line())]
     NotIncluded(Place),
@@ -115,9 +119,19 @@ impl Place {
                 let is_locked_out = || {
                     last_value(&text, "masteruser").is_some_and(|user| user.starts_with("tenure-"))
                 };
-                let is_writable = || last_value(&text, "replica-read-only") == Some("no");
+                let is = |name, words: &[&str]| {
+                    let value = last_value(&text, name)
+                        .unwrap_or_default()
+                        .to_ascii_lowercase();
+                    let found = value.split_whitespace();
+                    found
+                        .map(|word| word.trim_matches(['"', '\'']))
+                        .eq(words.iter().copied())
+                };
+                let is_writable = || !is("replica-read-only", &["yes"]);
                 return !(sets("include")
-                    || (sets("replicaof") && !is_locked_out())
+                    || (sets("replicaof")
+                        && (is("replicaof", &["no", "one"]) || !is_locked_out()))
                     || (sets("replica-read-only") && is_writable()));
             }
             later.extend(directive(line));
@@ -127,6 +141,27 @@ impl Place {
 
     pub(crate) fn has_fence(&self) -> bool {
         read(&self.fence_file()).is_ok_and(|bytes| bytes == fence().as_bytes())
+    }
+
+    /// Whether the agent can make Redis start fenced, or has done so.
+    pub(crate) fn try_fence(&self, stage: FenceStage) -> Result<(), FileError> {
+        let (configuration, file) = (self.read()?, self.fence_file());
+        let is_included = self.is_included_in(&configuration);
+        if is_included && !self.has_fence() {
+            Pinned::entry(&file)
+                .and_then(|pinned| pinned.open(File::options().write(true)))
+                .map_err(|why| FileError::NotOwn(file.clone(), why))?;
+        }
+        match stage {
+            FenceStage::Managed if !is_included => Err(FileError::NotIncluded(self.clone())),
+            FenceStage::Managed => self.check(),
+            FenceStage::BeforeRole if is_included => Ok(()),
+            // An agent that may write the configuration adds the line when it gives the first role.
+            FenceStage::BeforeRole => Pinned::resolve(&self.file)
+                .and_then(|pinned| pinned.open(File::options().append(true)))
+                .map(drop)
+                .map_err(|_| FileError::NotIncluded(self.clone())),
+        }
     }
 
     pub(crate) fn check(&self) -> Result<(), FileError> {
@@ -216,9 +251,7 @@ impl FileWatch {
         if let Some(looking) = self.looking.take_if(|task| task.is_finished()) {
             match looking.await {
                 Ok(Ok(())) => (self.known, self.edited_at) = (Restart::Fenced, None),
-                // The failed edit says more.
-                Ok(Err(FileError::Empty(_))) if matches!(self.known, Restart::Unfenced(_)) => {}
-                Ok(Err(why)) => self.known = Restart::Unfenced(why.to_string()),
+                Ok(Err(_)) => self.known = Restart::Unfenced,
                 Err(_) => self.known = Restart::Unknown,
             }
         }
@@ -246,5 +279,30 @@ impl FileWatch {
     pub(crate) fn await_edit(&mut self, edit: JoinHandle<Result<(), FileError>>) {
         self.edited_at = Some(Instant::now());
         self.looking = Some(edit);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_line_that_lets_writes_in_is_noticed_in_any_spelling() {
+        let place = Place {
+            file: "/etc/redis/redis.conf".into(),
+            process: None,
+            port: 0,
+        };
+        for (later, is_fenced) in [
+            ("", true),
+            ("replicaof 10.0.0.1 6379\nmasteruser tenure-a", true),
+            ("replica-read-only YES", true),
+            ("replicaof 10.0.0.1 6379", false),
+            ("masteruser tenure-a\nSLAVEOF No \"One\"", false),
+            ("replica-read-only No", false),
+        ] {
+            let text = format!("{}\n{later}\n", place.include_line());
+            assert_eq!(place.is_included_in(text.as_bytes()), is_fenced, "{later}");
+        }
     }
 }

@@ -61,9 +61,6 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
                 .repaired_by(allowing),
         );
     }
-    if is_own && !info.is_empty() {
-        lacks.extend(of_file(&process.file));
-    }
     let has_rival = is_watched(connector).await;
     if has_rival {
         lacks.push(InspectionFinding::warning(
@@ -221,14 +218,6 @@ fn unreadable(error: ConnectionError) -> InspectionFinding {
             )
         }
     })
-}
-
-/// Whether a fence can be kept over a restart.
-fn of_file(file: &str) -> Option<InspectionFinding> {
-    file.is_empty().then(|| InspectionFinding::warning(
-            "Redis runs without a configuration file, so after a restart it takes writes until its agent fences it. \
-             Start it with a configuration file",
-        ))
 }
 
 /// Redis does not replicate its users. Only instances of one version print the same rights alike.

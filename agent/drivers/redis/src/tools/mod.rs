@@ -8,10 +8,13 @@ mod profile;
 mod release;
 pub(crate) mod sentinels;
 
+use std::time::Duration;
+
 use tenure_agent::driver::health::ProbeWriter as _;
+use tenure_agent::driver::settings::OnRestart;
 use tenure_agent::driver::{
-    DriverFuture, Inspection, InstanceAt, Journal, OperatorTools, Prepared, Profile, SettingsError,
-    StoreFile, net::ConnectionError, process::pid::is_local,
+    DriverFuture, FenceStage, Inspection, InstanceAt, Journal, OperatorTools, Prepared, Profile,
+    SettingsError, StoreFile, disk::on_disk, net::ConnectionError, process::pid::is_local,
 };
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::{Endpoint, Epoch};
@@ -23,8 +26,10 @@ use crate::facts::notes::Notes;
 use crate::read::config_file::Place;
 use crate::run::config_file::{self, Editable};
 use crate::run::probe::{KeyWriter, ProbeTarget};
-use crate::settings::{OnRestart, Settings};
+use crate::settings::Settings;
 use release::Release;
+
+const TRIED_WITHIN: Duration = Duration::from_secs(10);
 
 struct Tools {
     instance: InstanceAt,
@@ -64,6 +69,31 @@ impl OperatorTools for Tools {
         other: Option<&'a Endpoint>,
     ) -> DriverFuture<'a, Result<Profile, ConnectionError>> {
         Box::pin(profile::read(&self.settings, other))
+    }
+
+    fn try_fence(&self, stage: FenceStage) -> DriverFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            if self.settings.on_restart == OnRestart::Leave {
+                return Ok(());
+            }
+            let process = profile::process(&self.settings).await;
+            let process = process.map_err(|why| {
+                why.about(
+                    &self.settings.endpoint,
+                    "reading the path of its configuration",
+                )
+            })?;
+            let port = Connector::new(&self.settings).port();
+            let trying = on_disk(move || {
+                place_at(&process, port).try_fence(stage).map_err(|why| {
+                    StoreError::Blocked(format!(
+                        "if Redis is restarted without its agent, it may take writes at once, because {why}"
+                    ))
+                })
+            });
+            let tried = tokio::time::timeout(TRIED_WITHIN, trying).await;
+            tried.map_err(|_| StoreError::timed_out("reading its configuration", TRIED_WITHIN))?
+        })
     }
 
     fn test_write<'a>(
@@ -136,7 +166,10 @@ impl Tools {
 }
 
 fn config_place(process: &Process, settings: &Settings) -> Place {
-    let port = Connector::new(settings).port();
+    place_at(process, Connector::new(settings).port())
+}
+
+fn place_at(process: &Process, port: u16) -> Place {
     Place {
         file: process.file.clone().into(),
         process: process

@@ -46,6 +46,18 @@ pub(super) async fn read(
     }
 }
 
+/// What the node's own Redis says of its process.
+pub(super) async fn process(settings: &Settings) -> Result<Process, ConnectionError> {
+    let mut connector = Connector::new(settings).to(&settings.endpoint);
+    connector.within = WITHIN;
+    let mut connection = connector.open().await?;
+    let answers = connection.query(&commands::info("server"), WITHIN).await?;
+    let server = answers
+        .text(SERVER)
+        .map_err(|why| ConnectionError::Denied(Denial::Rights(why.to_string())))?;
+    Ok(Process::read(&server))
+}
+
 async fn read_at(
     connector: &Connector,
     settings: &Settings,

@@ -9,6 +9,7 @@ use tenure_agent::driver::InstanceAt;
 use tenure_agent::driver::health::MARK;
 use tenure_agent::driver::net::{endpoint_of, host_and_port};
 use tenure_agent::driver::release::{FinalRole, RoleAtRelease};
+use tenure_agent::driver::settings::OnRestart;
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Endpoint;
 use tokio::time::{Instant, sleep};
@@ -23,7 +24,7 @@ use crate::facts::status::Status;
 use crate::read::config_file::FileError;
 use crate::read::status;
 use crate::run::config_file::{self, Editable, Released};
-use crate::settings::{OnRestart, Settings};
+use crate::settings::Settings;
 
 /// Redis tries to connect once a second.
 const LINKED_WITHIN: Duration = Duration::from_secs(5);

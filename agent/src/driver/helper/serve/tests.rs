@@ -1,6 +1,7 @@
 //! The helper with a driver that exists only here, whose backups are tar files.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt as _;
@@ -96,7 +97,6 @@ impl Site {
 
     fn call(&self) -> HelperCall {
         HelperCall {
-            read_only_file: None,
             config: self.config.clone(),
             file: File::open(self.at("helper.toml")).unwrap(),
         }
@@ -164,7 +164,7 @@ fn the_helper_refuses_a_driver_that_has_no_tasks() {
     let mut site = Site::new();
     for driver in ["command", "unknown"] {
         site.config.driver = driver.to_owned();
-        let refused = part_of(&site.call().config, &BUILT_IN)
+        let refused = operations_of(&site.call().config, &BUILT_IN)
             .unwrap_err()
             .to_string();
         assert!(refused.contains("no tasks for the driver"), "{refused}");
