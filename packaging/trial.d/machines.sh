@@ -23,7 +23,8 @@ guest() {
     ln -s pts/ptmx dev/ptmx
     mount --bind -o ro "$top/packages" mnt
     # Each part enables the databases that it needs.
-    [ -e ../booted ] || find etc/systemd/system/*.wants \( -name 'redis*' -o -name 'mariadb*' -o -name 'postgresql*' -o -name 'keepalived*' \) -delete
+    [ -e ../booted ] || find etc/systemd/system/*.wants -regextype egrep \
+        -regex '.*/(redis|mariadb|postgresql|keepalived|etcd|patroni|prometheus)[^/]*' -delete
     touch ../booted
     echo "db-$1" > etc/hostname
     printf '10.0.0.%s db-%s\n' 1 1 2 2 3 3 | sed "s/10.0.0.$1/127.0.1.1/; 1i 127.0.0.1 localhost" > etc/hosts
@@ -83,7 +84,7 @@ power_off() {
 }
 
 discard_machines() {
-    for n in 1 2 3; do
+    for n in 1 2 3 4; do
         [ -d "$group/$n" ] || continue
         on $n 'journalctl --no-pager -o short-precise -u "tenure-*"' || true
         power_off $n
@@ -144,6 +145,7 @@ new_machines() {
     discard_machines
     for n in 1 2 3; do
         boot $n
-        "${store}_deployment" $n
+        [ "$shape" = patroni ] || "${store}_deployment" $n
     done
+    [ "$shape" != patroni ] || patroni_deployment
 }

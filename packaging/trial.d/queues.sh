@@ -70,7 +70,7 @@ under_tenure() {
 
 # Two settings shorten the run. By default, the old primary waits 5 s for its full copy, and Sentinel waits 3 minutes before
 # it corrects a replica that follows the wrong instance.
-under_sentinel() {
+start_sentinels() {
     on_each 'redis-cli CONFIG SET repl-diskless-sync-delay 0'
     for n in 1 2 3; do
         on $n 'cat > /etc/redis/sentinel.conf && systemctl restart redis-sentinel' << EOF
@@ -80,5 +80,9 @@ sentinel auth-pass mymaster change-me
 sentinel failover-timeout mymaster 10000
 EOF
     done
+}
+
+under_sentinel() {
+    start_sentinels
     run_queues sentinel
 }
