@@ -1,11 +1,14 @@
 # The jobs of the part `operations`. Each needs `adopt` before it, and `move_server` needs `add_machine`.
 
-# Ends a job in which the applications must have noticed nothing.
-report_unnoticed() {
+# Ends the writer once the health is OK. Its figures must match $2.
+report_writer() {
     on 1 'tenure status --wait'
     stop_writer
-    report "$1" "$counts" ' 0 refused, 0 lost'
+    report "$1" "$counts" "$2"
 }
+report_unnoticed() { report_writer "$1" ' 0 refused, 0 lost'; }
+# A change of primary ends the writer's connection.
+report_moves() { report_writer "$1" ' 0 lost'; }
 make_primary() { [ "$(primary)" = "$1" ] || on 1 "tenure switchover --to db-$1" && await is_settled; }
 # Runs the lines $2 in the home of a user of machine $1.
 as_ann() { on "$1" "su - ann -c 'bash -e'" <<< "${2//TOKEN/$(latest_token)}"; }
@@ -64,30 +67,38 @@ back_up() {
     report 'backups and a drill' "$(on 1 'tenure status --wait' | sed -n 1p)" '^OK'
 }
 
-change_settings() {
-    local heading
-    make_primary 1
+allow_for_slow_network() {
+    local page=(operations/timing 'Allow for a slow network') n
     start_writer 1
-    on 1 'tenure cluster export > /root/before.toml'
-    for heading in 'Change settings' 'Change the mode' 'Limit replication lag'; do type_block 1 operations/settings "$heading"; done
-    run_block 1 operations/settings 'Use a topology file'
-    type_block '1 2 3' operations/settings Reload
-    type_block 1 operations/settings Zones
-    type_block 1 operations/switchover 'Move a primary'
-    type_block 1 operations/switchover 'Balance the primaries'
-    fill="s/mysql-server/$service/" type_block 1 operations/timing 'Lengthen the lease'
-    type_block 1 operations/timing 'Name an outage objective'
-    type_block 1 operations/timing 'Allow for a slow network'
+    type_block 1 "${page[@]}"
     for n in 1 2 3; do
-        language=toml block operations/timing 'Allow for a slow network' | on $n 'cat >> /etc/tenure/server.toml'
+        language=toml block "${page[@]}" | on $n 'cat >> /etc/tenure/server.toml'
         on $n 'tenure cluster may-stop --wait && systemctl restart tenure-server'
     done
     type_lines 1 "$(quoted operations/timing 'tenure resume')"
+    report_unnoticed 'longer timeouts'
+}
+
+change_settings() {
+    local undo='tenure cluster apply --yes /root/before.toml && tenure status --wait'
+    make_primary 1
+    start_writer 1
+    on 1 'tenure cluster export > /root/before.toml && tenure node set db-2 zone=b && tenure node set db-3 zone=c'
+    type_block 1 operations/settings Zones
+    type_block 1 operations/settings 'Change settings'
+    type_block 1 operations/settings 'Limit replication lag'
+    run_block 1 operations/settings 'Use a topology file'
+    type_block '1 2 3' operations/settings Reload
+    fill="s/mysql-server/$service/" type_block 1 operations/timing 'Lengthen the lease'
+    type_block 1 operations/switchover 'Move a primary'
     await is_settled
-    # The cluster's lease is the longer one again at once, because the election now takes longer than this one.
+    type_block 1 operations/switchover 'Balance the primaries'
+    type_block 1 operations/timing 'Name an outage objective'
+    type_block 1 operations/settings 'Change the mode'
+    on 1 "$undo"
     type_block 1 operations/timing 'Shorten the lease'
-    on 1 "sed -i 's/^fast_lease = .*//; 1i [settings]\nfast_lease = \"3s\"' /root/before.toml; tenure cluster apply --yes /root/before.toml"
-    report_unnoticed 'settings, switchovers and timing'
+    on 1 "$undo"
+    report_moves 'settings and switchovers'
 }
 
 hold_back() {
@@ -98,6 +109,8 @@ hold_back() {
     on 1 'tenure node unpin db-1'
     type_block 1 operations/pause 'Keep a long-absent node out'
     type_block 1 operations/patch 'Restart an agent'
+    report_unnoticed 'pauses, pins and a restart of the agent'
+    start_writer 1
     type_block 1 operations/patch 'Take a node out of service'
     type_lines 1 "$(quoted operations/patch 'tenure node activate')"
     type_block 1 operations/patch 'Take a node out of service' 2
@@ -106,15 +119,13 @@ hold_back() {
     type_block 1 operations/rebuild-replica 'Rebuild a replica'
     run_block 1 operations/status 'Report a bug'
     type_block 1 operations/rehearse 'Rehearse on a schedule'
-    report_unnoticed 'pauses, pins, a drain, maintenance and a rebuilt replica'
-    start_writer 1
+    await is_settled
     type_block 1 guides/production 'Rehearse a failover'
-    stop_writer
-    report 'a rehearsed failover' "$counts" ' 0 lost'
+    report_moves 'a drain, maintenance, a rebuilt replica and a rehearsal'
 }
 
 restore_data() {
-    local page=(operations/restore-data 'Restore a backup of a database')
+    local page=(operations/restore-data 'Restore a backup of a database') n
     make_primary 1
     on 1 "redis-cli SET restored yes && redis-cli --rdb /root/dump.rdb && redis-cli SET restored no"
     type_block 1 "${page[@]}"
@@ -124,7 +135,9 @@ restore_data() {
     await is_settled
     await is_replicated 1
     report 'a backup of Redis is restored' "$(on_each 'redis-cli GET restored' | xargs)" '^yes yes yes$'
-    on 1 'tenure service review; tenure status --wait'
+    # That ends the warnings about the saved writes.
+    for n in 2 3; do on $n 'systemctl restart tenure-agent'; done
+    on 1 'tenure service review && tenure status --wait'
 }
 
 new_machine() {
@@ -141,7 +154,7 @@ add_machine() {
     shape=single redis_deployment 4
     type_block 1 operations/one-to-three 'Add a replica later'
     await redis_follows 4 "$(primary)"
-    type_block 1 operations/one-to-three 'Remove a replica'
+    fill='s/--abandon/& --yes/' type_block 1 operations/one-to-three 'Remove a replica'
     report_unnoticed 'a replica is added and removed'
 
     new_machine
@@ -165,7 +178,7 @@ add_machine() {
     on 1 'tenure service instance remove web web-1 && tenure service remove web && tenure node remove web-1'
 }
 
-has_servers() { on 1 'tenure status' | grep "servers: $1 of $1 up"; }
+has_servers() { grep "servers: $1 of $1 up" <<< "$(on 1 'tenure status')"; }
 
 move_server() {
     start_writer 1
@@ -211,7 +224,7 @@ leave_locally() {
     first=$(primary)
     start_writer "$first"
     on_each 'systemctl stop tenure-server'
-    type_block "$first $(others "$first")" operations/leave 'If a node does not finish'
+    fill='s/--local/& --yes/' type_block "$first $(others "$first")" operations/leave 'If a node does not finish'
     stop_writer
     report_plain "$first" 'leave without the servers'
 }

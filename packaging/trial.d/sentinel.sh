@@ -17,7 +17,7 @@ move_from_sentinel() {
     type_block 1 "${page[@]}" 1
     cp "$top/session" "$top/imported"
     imported topology.toml > "$top/packages/topology.toml"
-    type_block 1 "${page[@]}" 2
+    fill='s/cluster apply/& --yes/' type_block 1 "${page[@]}" 2
     for n in 1 2 3; do
         fill="$fill; s/NODE/node-10-0-0-$n/; s/# On that node/# On machine $n/" type_block 1 "${page[@]}" 3
         imported "agent-node-10-0-0-$n.toml" | sed -n '/^\[\[services\]\]/,$p' | on $n 'cat >> /etc/tenure/agent.toml'
