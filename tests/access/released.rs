@@ -1,4 +1,6 @@
-//! The current program reads the files of every release.
+//! The current program reads the files of every release, and prints all that they printed.
+
+mod printed;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,172 +1,211 @@
-//! The current program in one cluster with another version.
+//! The current program in one cluster with the latest release, which founds the cluster.
+//!
+//! The commands are functions of the scripts in `tests/access/upgrade`.
 
-use std::path::PathBuf;
-
-use serde_json::Value;
 use testkit::failover::network::Host;
+use testkit::tools::in_repository;
 
 use super::identities::tenure;
 use super::pages::{Deployment, own_loopback};
 
-/// Names the program of the latest release. The nightly run builds it from its tag.
+/// Names the program of the latest release.
 const RELEASED: &str = "TENURE_RELEASED";
-/// Names a program with the next feature level, which `cargo xtask verify upgrade` builds.
-const NEXT: &str = "TENURE_NEXT";
 
-/// Three machines with a server, a Redis and an agent each. `tenure` is a link to the machine's
-/// version.
-///
-/// On a busy machine, a restart can outlast the default lease, and a stall the default election.
-/// `packaging/trial` uses the defaults.
-const DEPLOYMENT: &str = r#"
+const ALL: [usize; 3] = [1, 2, 3];
+
+/// Three machines, each with a server, an agent, a proxy, a database and a storage node.
+const FOUND: &str = "
 # On each machine
-umask 077 && export TENURE_DIR=~/tenure && mkdir ~/tenure ~/bin && cd ~/tenure && PATH=~/bin:$PATH
-ln -s "$OLD" ~/bin/tenure
-printf "bind 10.0.0.$N\nrepl-diskless-sync-delay 0\n" > redis.conf
-redis-server "$PWD/redis.conf" > redis.log 2>&1 &
-start_server() { tenure server >> server.log 2>&1 & SERVER=$!; }
-start_agent() { tenure agent >> agent.log 2>&1 & AGENT=$!; }
-timing="timing = { heartbeat = '300ms', election_min = '1s', election_max = '1300ms' }"
+create_store
 # On machine 1
-tenure init prod-1 --address 10.0.0.1; echo "$timing" >> server.toml; start_server
+tenure init prod-1 --address $HOST; set_timing; start_server
 tenure invite server --uses 2
 # On machines 2 and 3
-tenure join TOKEN --address 10.0.0.$N; echo "$timing" >> server.toml; start_server
+tenure join TOKEN --address $HOST; set_timing; start_server
 # On machine 1
-until [ $(tenure status --json | grep -c '"voter": true') = 3 ]; do sleep 0.05; done
-tenure cluster set fast_lease=10s agent_grace=60s replica_grace=60s switchover=10s
-tenure service add cache kind=primary replicas=2 mode=strict
-tenure invite node --uses 3 --services cache
+add_services
+tenure invite node --uses 3 --services db,files
 # On each machine
-tenure join TOKEN --name db-$N --address 10.0.0.$N
-preference=100
-echo "services = [{ name = 'cache', driver = 'redis', endpoint = '10.0.0.$N:6379', preference = $preference }]" >> agent.toml
-start_agent
-until tenure cluster export | grep "instances.db-$N "; do sleep 0.05; done
+tenure join TOKEN --name db-$N --address $HOST; configure_agent; start_agent; await agent_is_heard
 # On machine 1
-tenure service start cache --on db-1
-"#;
+tenure service start db --on db-1
+# On machine 1
+tenure status --wait; create_counter; put_file first
+";
 
-/// What a package does, in the order of `docs/operations/upgrade.md`. The new preference proves
-/// that the leader has heard the new agent.
-const REPLACE: &str = r#"
-tenure cluster may-stop --wait
-ln -sf "$PROGRAM" ~/bin/tenure
-kill $SERVER; wait $SERVER; start_server
-sed -i "s/preference = $preference/preference = $((preference + 1))/" agent.toml; preference=$((preference + 1))
-kill -USR2 $AGENT; wait $AGENT; start_agent
-until tenure cluster export | grep "db-$N .*preference = $preference"; do sleep 0.05; done
-"#;
-
-/// Starts the old version. The current program stands in for a version that is not named.
-async fn old_deployment() -> Deployment {
-    let [old, new] = [RELEASED, NEXT]
-        .map(|variable| std::env::var_os(variable).map_or_else(tenure, PathBuf::from));
-    let mut deployment = Deployment::on(&[Host::LOOPBACK; 3], &own_loopback());
-    let programs = format!("OLD='{}' NEW='{}'", old.display(), new.display());
-    println!("{programs}");
-    deployment.paste(1..=3, &programs).await;
-    deployment.follow(DEPLOYMENT).await;
-    deployment
+/// Starts a cluster of the release, with the database of the script `STORE.sh`.
+async fn released_cluster(store: &str) -> Deployment {
+    let released = std::env::var(RELEASED).unwrap_or_else(|_| {
+        panic!("{RELEASED} is not set: run this test with `cargo xtask verify upgrade`")
+    });
+    let mut cluster = Deployment::on(&[Host::LOOPBACK; 3], &own_loopback());
+    let prepare = format!(
+        "export HOST=10.0.0.$N; source '{}' {store} '{released}' '{}'",
+        in_repository("tests/access/upgrade/prepare.sh").display(),
+        tenure().display()
+    );
+    cluster.paste(ALL, &prepare).await;
+    let functions = format!("source ~/machine.sh; source ~/{store}.sh");
+    cluster.paste(ALL, &functions).await;
+    cluster.follow(FOUND).await;
+    cluster
 }
 
-async fn replace(deployment: &mut Deployment, machine: usize, program: &str) {
-    deployment
-        .paste([machine], &format!("PROGRAM={program}{REPLACE}"))
-        .await;
-}
-
-#[tokio::test]
-#[ignore = "needs redis-server"]
-async fn an_upgrade_and_its_way_back_refuse_no_write_and_move_no_primary() {
-    let mut deployment = old_deployment().await;
-    let writer = "redis-cli -h 10.0.0.1 -r -1 -i 0.005 INCR n > ~/answers 2>&1 & WRITER=$!
-        more() { seen=$(wc -l < ~/answers); until [ $(wc -l < ~/answers) -gt $seen ]; do kill -0 $WRITER; sleep 0.05; done; }
-        until [ -s ~/answers ]; do sleep 0.05; done";
-    deployment.paste([1], writer).await;
-    for program in ["$NEW", "$OLD", "$NEW"] {
-        for machine in 1..=3 {
-            replace(&mut deployment, machine, program).await;
-        }
+/// Runs each command as a paste of its own, so that each has the whole timeout.
+async fn on(cluster: &mut Deployment, machine: usize, commands: &[&str]) {
+    for command in commands {
+        cluster.paste([machine], command).await;
     }
-    // The writer uses no proxy, so the status rightly warns of it.
-    let finalize = "tenure cluster may-stop --wait
-        until tenure cluster finalize; do sleep 0.05; done
-        has_one_finding() { tenure status > ~/status; [ $(grep -cE '^[A-Z]+ [[]' ~/status) = 1 ]; }
-        until has_one_finding && grep 'write directly to Redis' ~/status; do sleep 0.05; done
-        tenure cluster versions; tenure primary cache --json > ~/primary
-        more; kill $WRITER; wait $WRITER || true";
-    deployment.paste([1], finalize).await;
+}
 
-    let primary: Value = serde_json::from_str(&deployment.read(1, "primary")).expect("JSON");
-    assert_eq!(primary["epoch"], 1);
-    let answers = deployment.read(1, "answers");
+/// Installs the version `old` or `new` on one machine after the other, and then runs `finally`.
+/// Meanwhile no write may fail, no client may lose its connection, and no primary may move.
+async fn roll(cluster: &mut Deployment, version: &str, finally: &str) {
+    on(cluster, 1, &["before=$(epoch)", "start_load"]).await;
+    for machine in ALL {
+        let replace = format!("replace_with {version}");
+        on(cluster, machine, &[&replace]).await;
+        on(cluster, 1, &["await_writes"]).await;
+    }
+    let after = [
+        finally,
+        "await_writes; stop_load",
+        "test $(epoch) = $before",
+    ];
+    on(cluster, 1, &after).await;
+}
+
+/// Moves the primary to db-2 by a switchover, and back to db-1 by a crash.
+async fn move_and_crash(cluster: &mut Deployment) {
+    on(cluster, 1, &["switch_to db-2", "write_once"]).await;
+    let recover = [
+        "crash_store; await is_primary db-1",
+        "start_store; tenure service review db",
+        "await is_settled",
+    ];
+    on(cluster, 2, &recover).await;
+    on(cluster, 1, &["write_once"]).await;
+}
+
+async fn rolls_forward_and_back_and_is_finalized(store: &str) {
+    let mut cluster = released_cluster(store).await;
+    // Each version leads once, while the primary moves from the old one to the new one and back.
+    on(&mut cluster, 2, &["replace_with new", "lead 2"]).await;
+    move_and_crash(&mut cluster).await;
+    on(
+        &mut cluster,
+        1,
+        &["lead 1", "switch_to db-2", "switch_to db-1"],
+    )
+    .await;
+    roll(&mut cluster, "new", "await reminds_to_finalize").await;
+
+    // The new version writes its receipts, journals, routes, copies and a backup.
+    for machine in [2, 3] {
+        on(&mut cluster, machine, &["restart_proxy"]).await;
+    }
+    move_and_crash(&mut cluster).await;
+    on(&mut cluster, 1, &["put_file second", "back_up new"]).await;
+
+    // The release must read all of that. The proxy of db-2 stays new.
+    roll(&mut cluster, "old", "tenure status --wait").await;
+    on(&mut cluster, 3, &["restart_proxy"]).await;
+    let read_back = [
+        "has_level 1; tenure receipts db; tenure history; tenure raft digest",
+        "has_file second; drill new",
+        "switch_to db-3",
+    ];
+    on(&mut cluster, 1, &read_back).await;
+    cluster.paste(ALL, "proxy_serves").await;
+
+    roll(&mut cluster, "new", "finalize").await;
+    for machine in ALL {
+        on(&mut cluster, machine, &["restart_proxy"]).await;
+    }
+    move_and_crash(&mut cluster).await;
+    on(
+        &mut cluster,
+        1,
+        &["tenure status --wait; has_file first; tenure raft digest"],
+    )
+    .await;
+
+    // A write that was lost would make the counter repeat a number.
+    let answers = cluster.read(1, "answers");
     for (answer, number) in answers.lines().zip(1..) {
         assert_eq!(answer, number.to_string());
     }
     let written = answers.lines().count();
-    let has_all =
-        format!("until [ $(redis-cli -h 10.0.0.$N GET n) -ge {written} ]; do sleep 0.05; done");
-    deployment.paste(1..=3, &has_all).await;
+    let has_all = format!("await has_counted {written}; has_read_every_file");
+    cluster.paste(ALL, &has_all).await;
     println!("{written} writes, none refused or lost");
 }
 
 #[tokio::test]
-#[ignore = "needs redis-server"]
-async fn a_primary_moves_between_the_versions_in_both_directions() {
-    let mut deployment = old_deployment().await;
-    replace(&mut deployment, 2, "$NEW").await;
-    let moves = "redis-cli -h 10.0.0.1 SET greeting hello
-        tenure cluster may-stop --wait; tenure switchover cache --to db-2
-        tenure cluster may-stop --wait --node db-2; redis-cli -h 10.0.0.2 SHUTDOWN NOSAVE
-        tenure receipts cache --epoch 3
-        redis-cli -h 10.0.0.1 GET greeting | grep hello";
-    deployment.paste([1], moves).await;
+#[ignore = "needs redis-server, and the release that `cargo xtask verify upgrade` builds"]
+async fn redis_rolls_forward_and_back_and_is_finalized() {
+    rolls_forward_and_back_and_is_finalized("redis").await;
 }
 
-/// `refused TEXT COMMAND...` checks that the command fails, and says why.
-const REFUSED: &str = r#"refused() { if "${@:2}" > ~/refusal 2>&1; then false; else cat ~/refusal; grep -q "$1" ~/refusal; fi; }"#;
+#[tokio::test]
+#[ignore = "needs mariadbd, and the release that `cargo xtask verify upgrade` builds"]
+async fn mariadb_rolls_forward_and_back_and_is_finalized() {
+    rolls_forward_and_back_and_is_finalized("mariadb").await;
+}
 
 #[tokio::test]
-#[ignore = "needs redis-server, and the second build of `cargo xtask verify upgrade`"]
-async fn a_new_command_waits_for_the_finalize_and_the_old_version_is_refused_after_it() {
-    let mut deployment = old_deployment().await;
-    deployment.paste(1..=3, REFUSED).await;
-    replace(&mut deployment, 1, "$NEW").await;
-    // If the leader put the new command into the log, both old servers would stop there.
-    let mixed = "tenure cluster may-stop --wait; tenure raft transfer --to 1
-        pin() { tenure node pin db-2 down --for 1m --reason test; }
-        refused 'tenure cluster finalize' pin
-        refused 'Upgrade server 2' tenure cluster finalize
-        tenure raft digest";
-    deployment.paste([1], mixed).await;
-    for machine in 2..=3 {
-        replace(&mut deployment, machine, "$NEW").await;
-    }
-    let finalize = "until tenure status | grep upgrade-not-finalized; do sleep 0.05; done
-        tenure cluster finalize | grep 'is finalized'
-        tenure backup new.backup; refused 'feature level 2' $OLD backup --check new.backup";
-    deployment.paste([1], finalize).await;
+#[ignore = "needs postgres, and the release that `cargo xtask verify upgrade` builds"]
+async fn postgres_rolls_forward_and_back_and_is_finalized() {
+    rolls_forward_and_back_and_is_finalized("postgres").await;
+}
 
-    // After a kill, only the log has the new level. The old server stops at that entry, or the
-    // others refuse it first.
-    let after_kill = "tenure cluster may-stop --wait; kill -KILL $SERVER; wait $SERVER || true
-        $OLD server > old.log 2>&1 & SERVER=$!
-        until grep 'feature level' old.log; do sleep 0.05; done
-        kill $SERVER || true; wait $SERVER || true; start_server";
-    deployment.paste([3], after_kill).await;
-    deployment
-        .paste(
-            [1],
-            "pin; tenure node unpin db-2; tenure status --wait; tenure raft digest",
-        )
-        .await;
-    let after_stop =
-        "kill $SERVER; wait $SERVER; refused 'newer version' timeout 30 $OLD server; start_server";
-    deployment.paste([3], after_stop).await;
-    let old_agent = "kill -USR2 $AGENT; wait $AGENT; $OLD agent >> agent.log 2>&1 & AGENT=$!
-        until grep 'this agent is too old' agent.log && tenure status | grep agent-too-old; do sleep 0.05; done
-        kill -USR2 $AGENT; wait $AGENT; start_agent
-        tenure status --wait; tenure raft digest";
-    deployment.paste([3], old_agent).await;
+#[tokio::test]
+#[ignore = "needs redis-server, and the release that `cargo xtask verify upgrade` builds"]
+async fn the_finalize_waits_for_every_machine_and_then_locks_the_release_out() {
+    let mut cluster = released_cluster("redis").await;
+    let mixed = [
+        "replace_with new",
+        "lead 1; refused 'Upgrade server 2' tenure cluster finalize; has_level 1",
+    ];
+    on(&mut cluster, 1, &mixed).await;
+    for machine in [2, 3] {
+        on(&mut cluster, machine, &["replace_with new"]).await;
+    }
+    let backup = "back_up final; refused 'feature level' ~/old/tenure backup --check final.backup";
+    on(&mut cluster, 1, &["finalize", backup]).await;
+    let old_processes = [
+        "old_server_is_refused_after_a_kill",
+        "old_server_is_refused_after_a_stop",
+        "old_agent_is_refused",
+        "tenure raft digest",
+    ];
+    on(&mut cluster, 3, &old_processes).await;
+}
+
+/// The restore must not raise the feature level, or the release could not join.
+#[tokio::test]
+#[ignore = "needs redis-server, and the release that `cargo xtask verify upgrade` builds"]
+async fn the_new_version_restores_a_backup_of_the_release_and_can_still_go_back() {
+    let mut cluster = released_cluster("redis").await;
+    on(&mut cluster, 1, &["write_once; back_up old"]).await;
+    let restore = "
+# On each machine
+lose_server
+# On machine 1
+use new
+tenure recover old.backup --passphrase-file password --address $HOST --yes; set_timing; start_server
+tenure recover --yes
+# On machine 1
+has_level 1
+tenure invite server --uses 2
+# On machines 2 and 3
+tenure join TOKEN --again --address $HOST; set_timing; start_server
+# On machine 1
+tenure status --wait
+# On machine 1
+replace_with old
+# On machine 1
+tenure status --wait; tenure raft digest; has_file first; write_once; has_counted 2
+";
+    cluster.follow(restore).await;
 }

@@ -71,8 +71,8 @@ enum Verify {
     Mutants(mutants::Mutants),
     /// Compile each feature set of the published crates from a project outside the workspace.
     Features,
-    /// Build a version with the next feature level, and upgrade a cluster to it, back, and for
-    /// good.
+    /// Build the latest release from the history, and upgrade its clusters to this version, back,
+    /// and for good.
     Upgrade,
     /// Run each supported version of each store through its tests.
     Stores(long::Stores),

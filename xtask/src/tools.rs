@@ -5,7 +5,7 @@ use std::process::Command;
 use crate::debian::run;
 use crate::packages::Package;
 use crate::stage::Failure;
-use Need::{Alerts, Bench, Clients, Copies, Etcd, Mysql, Patroni, Postgres, Tests};
+use Need::{Alerts, Bench, Clients, Copies, Etcd, Mysql, Patroni, Postgres, Tests, Upgrade};
 
 /// The MySQL of the tests. Debian's stable release has none. `tests/src/mariadb/dialect.rs` looks
 /// for this version.
@@ -25,6 +25,8 @@ pub enum Need {
     Mysql,
     /// The tests of PostgreSQL 18. Installing it needs micromamba.
     Postgres,
+    /// `cargo xtask verify upgrade`.
+    Upgrade,
     /// `cargo xtask verify clients`.
     Clients,
     /// `cargo xtask verify alerts`.
@@ -55,17 +57,17 @@ type Program = (&'static str, &'static str, &'static str, &'static [Need]);
 /// replaces it, so an exact version would stop installing.
 #[rustfmt::skip]
 const PROGRAMS: &[Program] = &[
-    ("redis-server",   "redis-server=5:7.0.*",     "redis-server",   &[Tests, Bench]),
+    ("redis-server",   "redis-server=5:7.0.*",     "redis-server",   &[Tests, Upgrade, Bench]),
     ("redis-sentinel", "redis-sentinel=5:7.0.*",   "redis-sentinel", &[Tests, Bench]),
-    ("mariadbd",       "mariadb-server=1:10.11.*", "mariadbd",       &[Tests, Bench]),
+    ("mariadbd",       "mariadb-server=1:10.11.*", "mariadbd",       &[Tests, Upgrade, Bench]),
     ("mariadb-backup", "mariadb-backup=1:10.11.*", "mariadbd",       &[Tests, Bench]),
     ("pgbouncer",      "pgbouncer",                "pgbouncer",      &[Tests]),
     ("pgbackrest",     "pgbackrest",               "pgbackrest",     &[Tests]),
     // Its programs are not in `PATH`. The package also makes the user that PostgreSQL 18 runs as.
-    ("/usr/lib/postgresql/15/bin/postgres", "postgresql-15", "postgres", &[Tests, Postgres, Bench, Patroni]),
+    ("/usr/lib/postgresql/15/bin/postgres", "postgresql-15", "postgres", &[Tests, Postgres, Upgrade, Bench, Patroni]),
     ("ip",             "iproute2",       "namespaces", &[Tests, Bench, Patroni, Etcd]),
-    ("curl",           "curl",           "curl",       &[Tests, Copies]),
-    ("git",            "git",            "git",        &[Tests, Copies]),
+    ("curl",           "curl",           "curl",       &[Tests, Upgrade, Copies]),
+    ("git",            "git",            "git",        &[Tests, Upgrade, Copies]),
     ("sshd",           "openssh-server", "sshd",       &[Tests, Copies]),
     ("lighttpd",       "lighttpd",       "lighttpd",   &[Copies]),
     ("npm",            "npm",            "node",       &[Tests]),
@@ -76,6 +78,8 @@ const PROGRAMS: &[Program] = &[
     ("pip3",           "python3-pip",    "patroni",    &[Tests, Patroni]),
     ("etcd",           "etcd-server",    "patroni",    &[Tests]),
     ("jq",             "jq",             "jq",         &[Tests]),
+    ("shellcheck",     "shellcheck",     "shellcheck", &[Tests]),
+    ("pgrep",          "procps",         "pgrep",      &[Tests, Upgrade]),
     ("dig",            "bind9-dnsutils", "dig",        &[Tests]),
     ("prometheus",     "prometheus",     "prometheus", &[Alerts]),
     ("strace",         "strace",         "strace",     &[Alerts]),

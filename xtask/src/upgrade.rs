@@ -1,129 +1,150 @@
-//! Builds a stand-in for the next release, and tests an upgrade to it.
-//!
-//! A release must know how to be the old version before a newer one exists. The stand-in is a copy
-//! of this tree with a higher feature level and one new command, `tenure node pin`, whose log entry
-//! the present version cannot read.
+//! Builds the latest release from the history, and tests this tree against it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::debian::run;
 use crate::long::tests_of;
 use crate::stage::{Cargo, Failure, root, target, timed};
+use crate::tools::{self, Need};
 
-/// Replaces each occurrence of a text in a file.
-struct Edit {
-    file: &'static str,
-    old: &'static str,
-    new: &'static str,
+/// A version of Tenure that has been published.
+struct Release {
+    version: &'static str,
+    commit: &'static str,
 }
 
-const EDITS: [Edit; 4] = [
-    // With the same version, cargo could take the crates of one tree for those of the other.
-    Edit {
-        file: "Cargo.toml",
-        old: concat!(env!("CARGO_PKG_VERSION"), "\""),
-        new: concat!(env!("CARGO_PKG_VERSION"), "-next\""),
-    },
-    Edit {
-        file: "core/src/settings.rs",
-        old: "FEATURE_LEVEL_SUPPORTED: u32 = ",
-        new: "FEATURE_LEVEL_SUPPORTED: u32 = 1 + ",
-    },
-    Edit {
-        file: "core/src/command.rs",
-        old: "#[n(21)] SetPin",
-        new: "#[n(999)] SetPin",
-    },
-    Edit {
-        file: "core/src/command.rs",
-        old: "Self::RaiseFeatureLevel { .. } => 0,",
-        new: "Self::RaiseFeatureLevel { .. } => 0, Self::SetPin { .. } if true => crate::Settings::FEATURE_LEVEL_SUPPORTED,",
-    },
-];
+/// The release with which this tree must run in one cluster.
+const LATEST: Release = Release {
+    version: "0.3.0",
+    commit: "d4e24e8af14e575c1830a73c700b0e53ddbed0ca",
+};
 
-/// Runs `tests/access/upgrade.rs` with `TENURE_NEXT`.
+/// Runs `tests/access/released.rs`, and `tests/access/upgrade.rs` with `TENURE_RELEASED`.
 ///
 /// # Errors
-/// The stand-in does not build, or a test fails. A retry is safe.
+/// The history lacks the release, it does not build, or a test fails. A retry is safe.
 pub fn check() -> Result<(), Failure> {
-    let next = build()?.display().to_string();
+    tools::ensure(Need::Upgrade)?;
+    let released = LATEST.program()?.display().to_string();
+    timed("released files", || {
+        tests_of("access::released").stage("released files")
+    })?;
     timed("upgrade", || {
         tests_of("access::upgrade")
-            .env("TENURE_NEXT", next)
+            .env("TENURE_RELEASED", released)
             .stage("upgrade")
     })
 }
 
-fn build() -> Result<PathBuf, Failure> {
-    let failed = |what| Failure {
-        what,
-        repeat: "cargo xtask verify upgrade".to_owned(),
-    };
-    let (tree, program) = (target().join("next/tree"), target().join("next/tenure"));
-    copy_tree(&tree).map_err(failed)?;
-    let [manifest, shared] =
-        [tree.join("Cargo.toml"), target()].map(|path| path.display().to_string());
-    // In the usual directory, the dependencies are compiled already.
-    Cargo::new(&[
-        "build",
-        "--bin",
-        "tenure",
-        "--manifest-path",
-        &manifest,
-        "--target-dir",
-        &shared,
-    ])
-    .stage("the next version")?;
-    fs::rename(target().join("debug/tenure"), &program)
-        .map_err(|why| failed(format!("{}: {why}", program.display())))?;
-    Cargo::new(&["build", "--locked", "--bin", "tenure"]).stage("this version")?;
-    Ok(program)
-}
-
-fn copy_tree(tree: &Path) -> Result<(), String> {
-    let mut list = Command::new("git");
-    list.args(["ls-files", "--cached", "--others", "--exclude-standard"])
-        .current_dir(root());
-    for file in crate::debian::run(&mut list)?
-        .lines()
-        .filter(|file| root().join(file).is_file())
-    {
-        let (copy, bytes) = (tree.join(file), edited(file)?);
-        // Cargo would compile a file again that was only rewritten.
-        if fs::read(&copy).is_ok_and(|existing| existing == bytes) {
-            continue;
+impl Release {
+    /// The release's program, which is built only the first time.
+    fn program(&self) -> Result<PathBuf, Failure> {
+        let directory = target().join("released").join(self.commit);
+        let program = directory.join("tenure");
+        if !program.exists() {
+            timed(self.version, || self.build(&directory, &program))?;
         }
-        let made = copy.parent().map_or(Ok(()), fs::create_dir_all);
-        made.and_then(|()| fs::write(&copy, bytes))
-            .map_err(|why| format!("{}: {why}", copy.display()))?;
+        Ok(program)
     }
-    Ok(())
-}
 
-fn edited(file: &str) -> Result<Vec<u8>, String> {
-    let mut bytes = fs::read(root().join(file)).map_err(|why| format!("{file}: {why}"))?;
-    for edit in EDITS.iter().filter(|edit| edit.file == file) {
-        let text = String::from_utf8_lossy(&bytes);
-        if !text.contains(edit.old) {
+    fn build(&self, directory: &Path, program: &Path) -> Result<(), Failure> {
+        let failed = |what| Failure {
+            what,
+            repeat: "cargo xtask verify upgrade".to_owned(),
+        };
+        let (tree, artifacts) = (directory.join("tree"), directory.join("artifacts"));
+        self.export(&root(), &tree).map_err(failed)?;
+        // Cargo tells the crates of two trees apart only by their versions. If those differ, the
+        // compiled dependencies can be shared.
+        let intermediates = match self.version == env!("CARGO_PKG_VERSION") {
+            true => artifacts.clone(),
+            false => target(),
+        };
+        // With the usual target directory, this would replace `target/debug/tenure`.
+        Cargo::new(&["build", "--locked", "--bin", "tenure"])
+            .arg(format!("--manifest-path={}/Cargo.toml", tree.display()))
+            .arg(format!("--target-dir={}", artifacts.display()))
+            .env("CARGO_BUILD_BUILD_DIR", intermediates.display().to_string())
+            .stage(self.version)?;
+        fs::rename(artifacts.join("debug/tenure"), program)
+            .and_then(|()| fs::remove_dir_all(&artifacts))
+            .and_then(|()| fs::remove_dir_all(&tree))
+            .map_err(|why| failed(format!("{}: {why}", directory.display())))
+    }
+
+    /// Writes the release's sources from the history of `repository` into the directory `tree`.
+    fn export(&self, repository: &Path, tree: &Path) -> Result<(), String> {
+        let Self { version, commit } = self;
+        if let Err(why) = git(repository, &["cat-file", "-t", commit]) {
+            let shallow = git(repository, &["rev-parse", "--is-shallow-repository"]);
+            let advice = match shallow.as_deref().map(str::trim) {
+                Ok("true") => "this clone is shallow. Run `git fetch --unshallow`".to_owned(),
+                _ => format!("it cannot be read here ({why}). Use a full clone of the repository"),
+            };
             return Err(format!(
-                "{file} no longer has `{}`; update xtask/src/upgrade.rs",
-                edit.old
+                "the upgrade tests build Tenure {version} from commit {commit}, but {advice}"
             ));
         }
-        bytes = text.replace(edit.old, edit.new).into_bytes();
+        fs::create_dir_all(tree).map_err(|why| format!("{}: {why}", tree.display()))?;
+        let output = format!("--output={}/sources.tar", tree.display());
+        git(repository, &["archive", &output, commit])?;
+        let mut tar = Command::new("tar");
+        run(tar.args(["-xf", "sources.tar"]).current_dir(tree)).map(drop)
     }
-    Ok(bytes)
+}
+
+fn git(repository: &Path, arguments: &[&str]) -> Result<String, String> {
+    run(Command::new("git").args(arguments).current_dir(repository))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Otherwise the tests would go on with an older release after the next one.
     #[test]
-    fn each_edit_still_applies() {
-        for edit in EDITS {
-            edited(edit.file).unwrap();
+    fn the_latest_release_is_the_newest_with_samples_before_this_version() {
+        let numbers = |version: &str| {
+            let parts = version.split('.').map(|part| part.parse::<u32>().ok());
+            parts.collect::<Option<Vec<u32>>>()
+        };
+        let sampled = fs::read_dir(root().join("tests/released")).unwrap();
+        let newest = sampled
+            .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+            .filter(|name| name != env!("CARGO_PKG_VERSION"))
+            .filter_map(|name| numbers(&name))
+            .max();
+        assert_eq!(numbers(LATEST.version), newest, "update `LATEST`");
+    }
+
+    #[test]
+    fn a_shallow_clone_is_told_how_to_get_the_release() {
+        let top = tempfile::tempdir().unwrap();
+        let [full, shallow, tree] = ["full", "shallow", "tree"].map(|name| top.path().join(name));
+        git(top.path(), &["init", "full"]).unwrap();
+        for text in ["released", "later"] {
+            fs::write(full.join("file"), text).unwrap();
+            git(&full, &["add", "file"]).unwrap();
+            let author = ["-c", "user.name=test", "-c", "user.email=test@example.com"];
+            let commit = ["commit", "--no-gpg-sign", "--message", text];
+            git(&full, &[author, commit].concat()).unwrap();
         }
+        let clone = ["clone", "--no-local", "--depth=1", "full", "shallow"];
+        git(top.path(), &clone).unwrap();
+        let release = Release {
+            version: "1.0.0",
+            commit: git(&full, &["rev-parse", "HEAD~"]).unwrap().leak().trim(),
+        };
+
+        let refusal = release.export(&shallow, &tree).unwrap_err();
+        assert!(refusal.ends_with("`git fetch --unshallow`"), "{refusal}");
+        let refusal = LATEST.export(&full, &tree).unwrap_err();
+        assert!(refusal.contains("Use a full clone"), "{refusal}");
+
+        git(&shallow, &["fetch", "--unshallow"]).unwrap();
+        release.export(&shallow, &tree).unwrap();
+        assert_eq!(fs::read_to_string(tree.join("file")).unwrap(), "released");
     }
 }
