@@ -25,6 +25,7 @@ mod ports;
 mod postgres;
 mod protos;
 mod redis;
+mod scripts;
 mod simulated;
 mod stores;
 mod terminal;

@@ -32,19 +32,25 @@ jobs:
           - stress power-loss
           - stress fuzz --minutes 30
           - verify planted --first
+        # `install` names what a check needs, as `cargo xtask install` does.
         include:
-          - { check: test --full, tool: cargo-nextest@0.9.143, install: tests mysql }
-          - { check: "test --full upgrade::", tool: cargo-nextest@0.9.143, install: tests, released: true }
-          - { check: verify upgrade, install: tests }
+          - { check: test --full, tool: cargo-nextest@0.9.143, install: tests mysql postgres }
           - { check: stress copies, install: tests }
           - { check: stress operators, install: tests mysql }
-          - { check: stress aimed, install: tests mysql }
+          - { check: stress aimed, install: tests mysql postgres }
+          - { check: stress breakages, install: tests mysql }
           - { check: stress trials, install: tests mysql }
+          - { check: verify upgrade, install: upgrade }
+          - { check: verify stores, install: tests mysql postgres }
+          - { check: verify clients, install: tests clients }
           - { check: verify alerts, install: tests alerts }
           - { check: book, tool: mdbook@0.5.2 }
           - { check: verify mutants, tool: cargo-mutants }
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The upgrade tests build the latest release from the history.
+          fetch-depth: 0
       # The checkout belongs to another user than the container's.
       - run: git config --global --add safe.directory "$PWD"
       - uses: actions/setup-node@v4
@@ -54,26 +60,49 @@ jobs:
         uses: taiki-e/install-action@v2
         with:
           tool: ${{ matrix.tool }}
-      # MySQL comes from conda-forge.
-      - if: contains(matrix.install, 'mysql')
+      # MySQL, PostgreSQL 18, Go and the other versions of the stores come from conda-forge.
+      - if: matrix.install
         uses: mamba-org/setup-micromamba@v2
       - if: matrix.install
         env:
           NEEDS: ${{ matrix.install }}
-        run: for need in $NEEDS; do cargo xtask install "$need"; done
-      - if: matrix.released
-        name: Build the latest release
         run: |
-          # The checkout has no tags.
-          git fetch --depth 1 origin 'refs/tags/v*:refs/tags/v*'
-          tag=$(git -c versionsort.suffix=- tag --list 'v*' --sort=-version:refname | grep -vx -e v0.1.0 -e v0.2.0 | head -n 1)
-          # Before the first release, the current program runs beside itself.
-          [ -n "$tag" ] || exit 0
-          git worktree add --detach "$RUNNER_TEMP/released" "$tag"
-          cd "$RUNNER_TEMP/released"
-          cargo build --locked -p tenure --target-dir target
-          echo "TENURE_RELEASED=$PWD/target/debug/tenure" >> "$GITHUB_ENV"
+          apt-get update
+          for need in $NEEDS; do cargo xtask install "$need"; done
       - run: cargo xtask ${{ matrix.check }}
+
+  # The packages on machines with systemd. The program is built here, so that it fits the glibc of those machines.
+  packages:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    container:
+      image: rust:1.100-bookworm
+      options: --privileged --init --shm-size 2g
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
+      - name: Install the tools and the applications
+        run: |
+          apt-get update
+          apt-get install --yes --no-install-recommends debootstrap iproute2 procps rpm python3-venv ruby-sidekiq
+          python3 -m venv "$RUNNER_TEMP/python"
+          "$RUNNER_TEMP/python/bin/pip" install pymysql 'psycopg[binary]' celery packaging rq redis
+          npm install --ignore-scripts --prefix "$RUNNER_TEMP/node" bullmq ioredis
+      - name: Make the machines' Debian
+        run: debootstrap --variant=minbase --include="$(paste -sd , packaging/trial.d/packages.txt)" bookworm "$RUNNER_TEMP/debian"
+      - run: cargo build --release --locked --package tenure
+      - name: Run the trial
+        run: |
+          # The machines' disks are overlays, which cannot lie on the container's own.
+          export TMPDIR="$RUNNER_TEMP" APP_PYTHON="$RUNNER_TEMP/python/bin/python" NODE_PATH="$RUNNER_TEMP/node/node_modules"
+          packaging/trial "$RUNNER_TEMP/debian" target/release/tenure
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: trial-log
+          path: target/trial.log
 
   dependencies:
     runs-on: ubuntu-24.04

@@ -9,3 +9,4 @@ mod layering;
 mod messages;
 mod names;
 mod product;
+mod workflows;

@@ -1,0 +1,18 @@
+//! The shell scripts of the packages and of the tests.
+
+use std::process::Command;
+
+use testkit::tools::in_repository;
+
+const SCRIPTS: &str = ".ci/run packaging/build packaging/release packaging/trial packaging/trial.d/*.sh \
+    tests/access/upgrade/*.sh tests/released/freeze tests/released/print-json";
+
+#[test]
+#[ignore = "needs shellcheck"]
+fn the_shell_scripts_pass_shellcheck() {
+    let status = Command::new("sh")
+        .args(["-c", &format!("shellcheck --severity warning {SCRIPTS}")])
+        .current_dir(in_repository(""))
+        .status();
+    assert!(status.expect("a shell").success());
+}
