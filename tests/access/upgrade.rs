@@ -194,7 +194,7 @@ lose_server
 # On machine 1
 use new
 tenure recover old.backup --passphrase-file password --address $HOST --yes; set_timing; start_server
-tenure recover --yes
+await tenure cluster export; tenure recover --yes
 # On machine 1
 has_level 1
 tenure invite server --uses 2
