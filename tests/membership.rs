@@ -406,9 +406,11 @@ async fn servers_whose_timers_differ_are_a_finding() {
             .status(Consistency::Linearizable)
             .await;
         let findings = status.map_err(|why| why.to_string())?.findings;
-        let timers = findings.iter().find_map(|finding| match finding.what {
-            Problem::TimersDiffer { own, leader } => Some([own.min(leader).0, own.max(leader).0]),
-            _ => None,
+        let timers = findings.iter().find_map(|finding| {
+            let Problem::TimersDiffer { own, leader } = finding.what else {
+                return None;
+            };
+            Some([own.min(leader).0, own.max(leader).0])
         });
         timers.ok_or(format!("{findings:?}"))
     });

@@ -9,6 +9,7 @@ pub mod load;
 pub mod memory;
 pub mod operators;
 pub mod scenarios;
+pub mod vouching;
 
 /// Makes a test of each function, and passes it `$argument`. `$tier` is `#[ignore]` with its
 /// reason, or `#[cfg(test)]`.
@@ -71,6 +72,35 @@ mod released_mariadb {
 mod released_mysql {
     use super::*;
     rows! { #[ignore = "needs mysqld"] Deployment::of_store(Dialect::MySql).await => scenarios::a_released_service_goes_on_without_tenure, }
+}
+
+/// Makes a module that tests what the proxies serve on one store.
+macro_rules! vouching {
+    ($module:ident, $store:ty, $plan:expr, #[$tier:meta]) => {
+        mod $module {
+            use super::*;
+            rows! { #[$tier] Deployment::<$store>::of($plan.production_timing()).await =>
+                vouching::a_machine_that_is_rebuilt_at_the_address_is_not_served,
+            }
+            rows! { #[$tier] Deployment::<$store>::of($plan).await =>
+                vouching::a_store_that_restarts_empty_is_not_served_in_any_role,
+                vouching::without_agents_and_servers_a_primary_is_served_until_it_goes_away,
+                vouching::the_agent_of_a_replica_vouches_for_a_primary_without_one,
+            }
+        }
+    };
+}
+
+vouching!(vouching_on_redis, Redis, Plan::default(), #[ignore = "needs redis-server"]);
+vouching!(vouching_on_mariadb, Mariadb, Plan::default(), #[ignore = "needs mariadbd"]);
+vouching!(vouching_on_mysql, Mariadb, Plan::on(Dialect::MySql), #[ignore = "needs mysqld"]);
+vouching!(vouching_on_postgres, Postgres, Plan::default(), #[ignore = "needs postgres"]);
+
+mod vouching_by_the_log {
+    use super::*;
+    rows! { #[ignore = "needs redis-server"] Deployment::<Redis>::unattended(Plan::default().production_timing()).await =>
+        vouching::agents_that_cannot_be_asked_vouch_through_the_log,
+    }
 }
 
 /// Makes a module that runs the conformance suite of drivers.

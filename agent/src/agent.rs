@@ -24,6 +24,7 @@ use crate::error::Error;
 use crate::join::{self, Membership};
 use crate::link::{Errors, Servers};
 use crate::proxy::{self, ProxyReport};
+use crate::vouch::{self, Comparer};
 use tenure_client::clock;
 use tenure_client::store::Reconciler;
 
@@ -167,17 +168,20 @@ impl Startup {
         }
     }
 
-    /// Starts the tasks whose errors the heartbeats carry.
+    /// Starts the tasks whose errors the heartbeats carry. The audits also make the comparisons for
+    /// the proxies.
     fn watch_errors(
         &mut self,
         member: Member,
         client: &Client,
         sessions: &Sessions,
         tasks: &mut JoinSet<()>,
-    ) -> Errors {
-        let mut audits = Vec::new();
+    ) -> (Errors, BTreeMap<ServiceName, Comparer>) {
+        let (mut audits, mut comparers) = (Vec::new(), BTreeMap::new());
         for (service, tools) in std::mem::take(&mut self.tools) {
             let (faults, found) = watch::channel(Vec::new());
+            let (comparer, comparisons) = vouch::comparisons();
+            comparers.insert(service.clone(), comparer);
             let audit = Audit {
                 service,
                 node: member.node,
@@ -186,11 +190,11 @@ impl Startup {
                 faults,
                 leaving: self.leaving.clone(),
             };
-            tasks.spawn(audit.run(client.clone()));
+            tasks.spawn(audit.run(client.clone(), comparisons));
             audits.push(found);
         }
         let is_real = !tenure_proto::net::is_simulated();
-        Errors {
+        let errors = Errors {
             left_out: std::mem::take(&mut self.left_out),
             registration: join::register(
                 &self.config,
@@ -201,7 +205,8 @@ impl Startup {
             ),
             disk: is_real.then(|| DiskProbe::start(self.config.state_dir.clone())),
             audits,
-        }
+        };
+        (errors, comparers)
     }
 
     async fn run(
@@ -223,7 +228,8 @@ impl Startup {
         start.before_boot.clone_from(&file.synced);
         let sessions = Sessions::start(&client, member, session, &self.config.cluster);
         let session_states = sessions.session_states();
-        let errors = self.watch_errors(member, &client, &sessions, &mut tasks);
+        let (errors, comparers) = self.watch_errors(member, &client, &sessions, &mut tasks);
+        let slot = questions.as_ref().map_or_default(PledgeListener::voucher);
         let problems = errors.registration.clone();
         let drivers = SplitDrivers::from(self.drivers);
         let books = drivers.copies.iter();
@@ -248,6 +254,7 @@ impl Startup {
             left: self.left,
         };
         let runner = Runner::new(parts, &mut tasks).map_err(Error::system)?;
+        slot.fill(vouch::voucher(runner.shared(), comparers));
         for (service, (copy_driver, book)) in drivers.copies {
             let worker = CopyWorker {
                 service,

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::driver::{FenceStage, InspectionFinding, OperatorTools, Profile};
+use crate::vouch::Comparisons;
 
 const EVERY: Duration = Duration::from_secs(4);
 /// The pause while something is wrong. A fault is reported once two rounds in a row have found it.
@@ -41,6 +42,8 @@ pub(crate) struct Audit {
 struct Others {
     endpoints: BTreeMap<NodeId, Endpoint>,
     primary: Option<NodeId>,
+    /// The addresses of all instances, whatever their health.
+    all: BTreeSet<Endpoint>,
     /// Whether this node's instance could replace the primary. Otherwise its settings are its
     /// operator's business.
     is_standby: bool,
@@ -56,8 +59,9 @@ fn is_of_fence(fault: &Fault) -> bool {
 
 impl Audit {
     /// Runs until its future is dropped.
-    pub(crate) async fn run(self, client: Client) {
+    pub(crate) async fn run(self, client: Client, comparisons: Comparisons) {
         let others = watch::Sender::new(Others::default());
+        let is_instance = |address: &Endpoint| others.borrow().all.contains(address);
         let stage = watch::Sender::new(None);
         let report = |why: Option<String>| {
             let fault = why.map(|why| Fault {
@@ -70,6 +74,7 @@ impl Audit {
             self.follow(&client, &others, &stage),
             self.repeat(&others),
             fence::repeat(self.tools.as_ref(), stage.subscribe(), report),
+            comparisons.answer(&*self.tools, is_instance),
         );
     }
 
@@ -129,6 +134,7 @@ impl Audit {
             let Record::Instance(instance) = record else {
                 continue;
             };
+            others.all.insert(instance.endpoint.clone());
             let is_standby = instance.preference > 0 && !instance.report.facts.never_primary;
             if instance.node == self.node {
                 others.is_standby = is_standby;

@@ -24,6 +24,7 @@ mod proxy;
 #[cfg(test)]
 mod runner_tests;
 mod state;
+mod vouch;
 
 pub use config::{AgentConfig, AgentConfigError, EMBEDDED, OnStop};
 pub use error::Error;

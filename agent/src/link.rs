@@ -76,7 +76,7 @@ impl Link for Servers {
     /// restart would send clients past the published proxy, or let the leader replace a primary
     /// that only its agent can stop.
     fn beat(&self, mut beat: Heartbeat) {
-        for status in &mut beat.statuses {
+        for (at, status) in beat.statuses.iter_mut().enumerate() {
             let facts = &mut status.report.facts;
             if let Some(configured) = self.configured.get(&status.service) {
                 facts.published.clone_from(&configured.published);
@@ -84,15 +84,15 @@ impl Link for Servers {
                 facts.needs_agent = configured.needs_agent;
                 facts.is_database = configured.is_database;
             }
-        }
-        // One instance carries this for the node. With thousands, all of them would swell each
-        // heartbeat.
-        if let Some(first) = beat.statuses.first_mut() {
-            first.report.facts.agent = Some(AgentFacts {
-                version: Note::truncated(env!("CARGO_PKG_VERSION")),
-                feature_level: Settings::FEATURE_LEVEL_SUPPORTED,
-                pledges: self.pledges.clone(),
-            });
+            // With thousands of instances, this would swell each heartbeat. But a proxy follows only
+            // its own service, and needs the address to ask who has the data.
+            if at == 0 || facts.is_database || facts.needs_agent {
+                facts.agent = Some(AgentFacts {
+                    version: Note::truncated(env!("CARGO_PKG_VERSION")),
+                    feature_level: Settings::FEATURE_LEVEL_SUPPORTED,
+                    pledges: self.pledges.clone(),
+                });
+            }
         }
         beat.self_tests.faults.extend(self.faults());
         beat.self_tests.proxies = self

@@ -1,7 +1,11 @@
 //! Pledges between agents. A primary that hears no leader asks the other agents to refuse promotion
-//! for a while. The same port takes the calls of servers that have no session with the agent.
+//! for a while. The same port takes the calls of servers that have no session with the agent,
+//! and the questions of proxies.
 
 mod pool;
+mod vouch;
+
+pub use vouch::{HELD_FOR, VouchRequest, Voucher, VoucherSlot};
 
 use crate::Client;
 use crate::servers::connection;
@@ -51,6 +55,7 @@ const PER_AGENT_MAX: usize = 64;
 pub struct PledgeListener {
     address: SocketAddr,
     questions: mpsc::Receiver<IncomingPledge>,
+    voucher: VoucherSlot,
     _task: JoinSet<()>,
 }
 
@@ -120,7 +125,8 @@ pub async fn serve_as(
 
 #[cfg(feature = "tls")]
 fn acceptor(credentials: &Credentials) -> Acceptor {
-    let is_known = |other: &Presented| node_of(other).is_some() || is_server(other);
+    let is_known =
+        |other: &Presented| node_of(other).is_some() || is_server(other) || is_proxy(other);
     Acceptor {
         tls_identity: credentials.tls_identity().clone(),
         preferred: HttpVersion::Two,
@@ -139,6 +145,13 @@ fn is_server(other: &Presented) -> bool {
     other.vouched && matches!(other.principal, Principal::Server(_))
 }
 
+#[cfg(feature = "tls")]
+fn is_proxy(other: &Presented) -> bool {
+    let name = other.principal.to_string();
+    let node = name.rsplit('-').next().and_then(|id| id.parse().ok());
+    other.vouched && node.is_some_and(|id| other.principal == Principal::proxy_of(NodeId(id)))
+}
+
 async fn serve_through(
     listen: SocketAddr,
     callee: Option<Callee>,
@@ -148,13 +161,19 @@ async fn serve_through(
     let address = listener.local_addr()?;
     let (ask, questions) = mpsc::channel(QUESTIONS_MAX);
     let (mut tasks, incoming) = (JoinSet::new(), admit(listener.incoming()));
+    let voucher = VoucherSlot::default();
+    let handler = PledgeHandler {
+        ask,
+        callee,
+        voucher: voucher.clone(),
+    };
     tasks.spawn(async move {
         let served = Server::builder()
             .http2_keepalive_interval(Some(KEEPALIVE))
             .http2_keepalive_timeout(Some(KEEPALIVE_ANSWER))
             .max_concurrent_streams(16)
             .serve_with_incoming(
-                PledgeServer::new(PledgeHandler { ask, callee }).max_decoding_message_size(4 << 10), incoming)
+                PledgeServer::new(handler).max_decoding_message_size(4 << 10), incoming)
             .await;
         if let Err(error) = served {
             tracing::error!(
@@ -167,6 +186,7 @@ async fn serve_through(
     Ok(PledgeListener {
         address,
         questions,
+        voucher,
         _task: tasks,
     })
 }
@@ -187,6 +207,12 @@ impl PledgeListener {
         self.address
     }
 
+    /// The place of the function that answers the proxies.
+    #[must_use]
+    pub fn voucher(&self) -> VoucherSlot {
+        self.voucher.clone()
+    }
+
     /// Waits for the next question. None when the runtime is shutting down. You may drop the future
     /// and call again; no question is lost.
     pub async fn next(&mut self) -> Option<IncomingPledge> {
@@ -197,6 +223,15 @@ impl PledgeListener {
 struct PledgeHandler {
     ask: mpsc::Sender<IncomingPledge>,
     callee: Option<Callee>,
+    voucher: VoucherSlot,
+}
+
+impl PledgeHandler {
+    fn callee_in(&self, cluster: &str) -> Result<&Callee, Status> {
+        let is_meant = |callee: &&Callee| callee.cluster.is_empty() || callee.cluster == cluster;
+        let callee = self.callee.as_ref().filter(is_meant);
+        callee.ok_or_else(|| Status::not_found("this agent belongs to another cluster"))
+    }
 }
 
 /// The node that answers the calls of servers.
@@ -218,12 +253,7 @@ impl Pledge for PledgeHandler {
             return Err(Status::permission_denied("only a server may call an agent"));
         }
         let request = request.into_inner();
-        let is_meant =
-            |callee: &&Callee| callee.cluster.is_empty() || callee.cluster == request.cluster;
-        let callee = self.callee.as_ref().filter(is_meant);
-        let callee =
-            callee.ok_or_else(|| Status::not_found("this agent belongs to another cluster"))?;
-        let shared = callee.client.shared();
+        let shared = self.callee_in(&request.cluster)?.client.shared();
         let (node, allegiance) = *shared.heartbeat.lock();
         if let Ok(api) = Endpoint::new(&request.api)
             && allegiance.heeds_call(tenure_core::Era(request.era))
@@ -231,6 +261,16 @@ impl Pledge for PledgeHandler {
             shared.introduce(&api);
         }
         Ok(Response::new((node, allegiance).into()))
+    }
+
+    async fn vouch(
+        &self,
+        request: Request<v1::VouchRequest>,
+    ) -> Result<Response<v1::VouchResponse>, Status> {
+        let request = request.into_inner();
+        self.callee_in(&request.cluster)?;
+        let testimony = v1::Testimony::from(self.voucher.answer(request).await?).into();
+        Ok(Response::new(v1::VouchResponse { testimony }))
     }
 
     async fn ask(

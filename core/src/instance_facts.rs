@@ -48,7 +48,7 @@ pub struct InstanceFacts {
     #[n(14)] pub ended: bool,
     /// Whether the program of a stateless instance has given up its role on purpose.
     #[n(15)] pub resigned: bool,
-    /// The node's agent. Only one instance of each node reports it.
+    /// The node's agent. The node's first instance reports it, and those for which it may vouch.
     #[n(16)] pub agent: Option<AgentFacts>,
     /// Whether an agent or the client library has made this report. An operator makes those of a
     /// manual service.

@@ -80,6 +80,7 @@ mod text;
 mod time;
 mod view;
 mod violation;
+pub mod vouching;
 mod watch;
 pub mod wording;
 pub mod zones;

@@ -168,6 +168,7 @@ codes! {
     }
     "versions-differ" {
         AgentTooOld = "agent-too-old",
+        ProxiesOutdated = "proxies-outdated",
         UpgradeNotFinalized = "upgrade-not-finalized",
         NewerServer = "newer-server",
     }
@@ -229,6 +230,7 @@ impl Problem {
             | Self::ProxyMissesReplica { .. } => Code::ProxyFailing,
             Self::AgentFails { .. } | Self::NoSession { .. } => Code::AgentError,
             Self::AgentTooOld { .. } => Code::AgentTooOld,
+            Self::ProxiesOutdated { .. } => Code::ProxiesOutdated,
             Self::DiskFails(_) | Self::NotDurable { .. } => Code::DiskFailing,
             Self::SuccessorLags { .. } | Self::ReplicaLags { .. } => Code::ReplicationLag,
             Self::InstanceUnhealthy { .. } | Self::MoreInstances(_) => Code::InstanceUnhealthy,

@@ -73,4 +73,9 @@ pub struct ProxyStatus {
     pub unreachable: Vec<Endpoint>,
     /// Whether it gets no news from the servers, although its agent does.
     pub is_cut_off: bool,
+    /// The version of its process. None if the process does not answer, or the agent is too old to
+    /// tell.
+    pub version: Option<Note>,
+    /// Whether that version is older than the agent's, so that a restart would upgrade it.
+    pub is_outdated: bool,
 }

@@ -190,6 +190,8 @@ pub enum Problem {
         replica: NodeName,
         address: Endpoint,
     },
+    /// The proxy process of a node still runs an older version than its agent.
+    ProxiesOutdated { version: Note },
     /// A node's agent has an error that belongs to no registered instance.
     AgentFails { why: Note },
     /// The servers refuse a node's agent, because it supports a lower feature level than the

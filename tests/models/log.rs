@@ -40,10 +40,10 @@ pub struct Bound {
 
 impl Bound {
     fn of(bound: &DataBound) -> Self {
-        let epoch = bound.position.history().and_then(HistoryId::epoch);
+        let epoch = bound.position.history().and_then(epoch_of);
         let position = epoch.zip(bound.position.offset());
         Self {
-            position: position.map(|(epoch, offset)| (epoch.0 as u8, offset as u8)),
+            position: position.map(|(epoch, offset)| (epoch, offset as u8)),
             is_on_former_machine: bound.is_on_former_machine,
         }
     }
@@ -85,7 +85,6 @@ impl Log {
 
     fn of(assignment: &Assignment) -> Self {
         let identity = |node| assignment.identities.get(&id(node));
-        let epoch_of = |foreign: &HistoryId| (1..).find(|epoch| history(*epoch) == *foreign);
         Self {
             primary: node(assignment.primary.expect("a primary is assigned").node),
             epoch: assignment.epoch.0 as u8,
@@ -410,6 +409,10 @@ pub fn member(node: Node) -> Member {
 
 pub fn history(epoch: u8) -> HistoryId {
     HistoryId::of_epoch(Epoch(epoch.into()))
+}
+
+fn epoch_of(named: &HistoryId) -> Option<u8> {
+    (1..).find(|epoch| history(*epoch) == *named)
 }
 
 pub fn seconds(count: u8) -> Millis {

@@ -11,6 +11,7 @@
 //! cargo test --test models -- --ignored --nocapture    # the large bounds, for some minutes
 //! ```
 
+mod addresses;
 mod first;
 mod leases;
 mod log;
@@ -115,6 +116,12 @@ fn every_receipt_is_true_within_small_bounds() {
     check_members(Mode::SYNCHRONOUS, [2, 2, 2, 1]);
     check_members(Mode::SYNCHRONOUS, [2, 1, 1, 2]);
     check_members(Mode::ASYNCHRONOUS, [2, 2, 1, 1]);
+}
+
+#[test]
+fn a_proxy_serves_only_the_named_data_within_small_bounds() {
+    let states = search::check(addresses::Addresses::new(Rules::ALL));
+    println!("{states:>10} states of a proxy and one address");
 }
 
 #[test]

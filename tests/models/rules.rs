@@ -6,7 +6,7 @@
 
 use crate::members::Subject;
 use crate::search::{History, shortest};
-use crate::{first, leases, members, recovery};
+use crate::{addresses, first, leases, members, recovery};
 use tenure_core::Mode;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,6 +60,10 @@ pub enum Rule {
     AwaitEveryAgent,
     LeaveGoneAlone,
     StopOnlyUnfollowed,
+
+    AwaitVoucher,
+    VouchForNamedData,
+    SaveDoubt,
 }
 
 /// The rules of the protocol, without one at most.
@@ -94,6 +98,7 @@ enum Within {
     Leases(leases::Bounds),
     Recovery(recovery::Bounds),
     First,
+    Addresses,
 }
 
 impl Case {
@@ -106,6 +111,7 @@ impl Case {
                 shortest(&recovery::Recovery::new(bounds, rules), self.breaks)
             }
             Within::First => shortest(&first::First::new(rules), self.breaks),
+            Within::Addresses => shortest(&addresses::Addresses::new(rules), self.breaks),
             Within::Leases(bounds) => shortest(&leases::Leases::new(bounds, rules), self.breaks),
         }
     }
@@ -139,6 +145,7 @@ pub fn cases() -> Vec<Case> {
         let bounds = recovery::Bounds { restores, promotions, has_false_words };
         Case { rule, says, breaks, within: Within::Recovery(bounds) }
     };
+    let address = |rule, says| Case { rule, says, breaks: addresses::NAMED_DATA, within: Within::Addresses };
     let (strict, synchronous) = (Mode::STRICT, Mode::SYNCHRONOUS);
     vec![
         // (mode, nodes, restarts)
@@ -189,5 +196,8 @@ pub fn cases() -> Vec<Case> {
         restore(AwaitEveryAgent, (1, 1, false), recovery::ONE_PRIMARY, "R4: the roll call waits for every node that is not gone."),
         restore(LeaveGoneAlone, (1, 2, true), recovery::NOTHING_DESTROYED, "R5: a node that is declared gone gets no grant."),
         restore(StopOnlyUnfollowed, (1, 0, false), recovery::SERVERS_GO_ON, "R7: a server goes on while an agent follows it."),
+        address(AwaitVoucher, "An instance that has gone away is served only once an agent vouches for it."),
+        address(VouchForNamedData, "An agent vouches only for the identity that the log names."),
+        address(SaveDoubt, "A proxy saves that it has seen an instance go away."),
     ]
 }

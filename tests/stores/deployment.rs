@@ -378,6 +378,12 @@ impl<S: Kind> Deployment<S> {
             started.map_err(|error| error.to_string())
         });
         self.agents.insert(node, agent.await.expect("an agent"));
+        self.launch_proxies(node, tables).await;
+    }
+
+    /// Starts a node's proxies anew, with these tables. Its agent need not run.
+    pub async fn launch_proxies(&mut self, node: u64, tables: &str) {
+        let config = self.agent_config(node).parse(tables);
         self.stop_proxies(node).await;
         if config.has_proxies() {
             let start = async || Proxies::start(config.clone()).map_err(|error| error.to_string());

@@ -42,6 +42,18 @@ pub trait OperatorTools: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
+    /// Whether the instance at `primary` has every write that this node's instance has, in the same
+    /// history. It reads the node's instance first, changes nothing, and may run beside an agent.
+    /// None if the node's instance cannot be read. Proxies serve by this while the primary's agent
+    /// is away. Returns within a bounded time.
+    ///
+    /// # Errors
+    /// The instance at `primary` cannot be read. A retry is safe.
+    fn is_covered_by<'a>(
+        &'a self,
+        primary: &'a Endpoint,
+    ) -> DriverFuture<'a, Result<Option<bool>, ConnectionError>>;
+
     /// Makes a test write at any instance of the service, as a client would. Returns whether `acks`
     /// replicas have it. It may run beside an agent, and may take any time.
     fn test_write<'a>(

@@ -1,6 +1,7 @@
 //! Accepts a proxy's connections, and decides when each one waits, moves to another instance, or
 //! ends.
 
+mod admit;
 mod connect;
 mod probe;
 mod put_back;
@@ -8,7 +9,7 @@ mod put_back;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::os::fd::AsFd as _;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -19,11 +20,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::dialer::Dialer;
 use super::listener::{Listener, reset};
-use super::output_commit::{BarrierState, Condition, OutputCommit};
+use super::output_commit::{BarrierState, Condition};
 use super::refusal::{RefusalDelay, is_refusal};
 use super::relay::{Downstream, Stop, Upstream};
 use super::report::Counters;
 use super::routes::Routes;
+use super::vouchers::Vouchers;
 use crate::config::ProxyConfig;
 use crate::driver::{Barriers, Caching, Forward, Interruption, SessionActivity};
 
@@ -39,13 +41,15 @@ const DELIVERED_WITHIN: Duration = Duration::from_secs(30);
 pub(super) struct Proxy {
     config: ProxyConfig,
     routes: watch::Receiver<Routes>,
+    /// Weak, because the connections end only once nothing can change the routes any more.
+    vouchers: Weak<Vouchers>,
     dialer: Arc<Dialer>,
     pub(super) counters: Mutex<Counters>,
     tested: Mutex<probe::Tested>,
     refusal_delay: RefusalDelay,
     barriers: BTreeMap<&'static str, Barriers>,
-    /// The output commit that new connections use, and its primary.
-    output_commit: Mutex<Option<(Endpoint, Arc<OutputCommit>)>>,
+    /// The output commit that new connections use.
+    output_commit: Mutex<Option<admit::LatestCommit>>,
     /// Each connection has a receiver.
     stage: watch::Sender<Stage>,
 }
@@ -72,7 +76,7 @@ enum Next {
 /// What a connection must obey until the routes, the output commit or the stage change.
 #[derive(Clone, Copy)]
 struct Orders {
-    /// Whether the instance has lost its role or its health, or the connection lacks the barriers
+    /// Whether the instance has lost its role, its health or its data, or the connection lacks the barriers
     /// that it needs now.
     is_dropped: bool,
     condition: Condition,
@@ -95,11 +99,13 @@ impl Proxy {
         config: ProxyConfig,
         barriers: BTreeMap<&'static str, Barriers>,
         routes: watch::Receiver<Routes>,
+        vouchers: Weak<Vouchers>,
         dialer: Arc<Dialer>,
     ) -> Arc<Self> {
         Arc::new(Self {
             config,
             routes,
+            vouchers,
             dialer,
             counters: Mutex::default(),
             tested: Mutex::default(),
@@ -302,8 +308,14 @@ impl Proxy {
             }
             Poll::Ready(Stop::Finished) => return Some(Next::Close),
             Poll::Ready(Stop::Rewound) => return Some(Next::Reconnect),
-            Poll::Ready(Stop::InstanceClosed) => Next::Close,
-            Poll::Ready(Stop::InstanceBroke) => Next::Reset,
+            Poll::Ready(Stop::InstanceClosed) => {
+                self.suspect();
+                Next::Close
+            }
+            Poll::Ready(Stop::InstanceBroke) => {
+                self.suspect();
+                Next::Reset
+            }
             Poll::Pending if orders.is_dropped || barriers == BarrierState::Ended => Next::Reset,
             Poll::Pending if barriers == BarrierState::GivenUp && client.is_held_up(upstream) => {
                 Next::Reset
@@ -336,6 +348,12 @@ impl Proxy {
             self.note_failure(&mut counters.unconfirmed, &why);
         }
         Some(otherwise)
+    }
+
+    fn suspect(&self) {
+        if let Some(vouchers) = self.vouchers.upgrade() {
+            vouchers.suspect();
+        }
     }
 
     /// Waits until connections to this instance must end.

@@ -1,6 +1,6 @@
 //! Keeps a proxy's routes up to date. Without news from the servers, the routes stay as they are.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::routes::{Durability, Routes, View};
+use super::saved::{self, SavedRoutes};
 use super::servers::{Clients, with_each_client};
 use crate::config::{AgentConfig, ProxyConfig};
 
@@ -23,8 +24,6 @@ const SAVED_AFTER: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Longer than an election, and than a move to another server.
 const STALE_AFTER: Duration = Duration::from_secs(5);
-/// The version of the saved routes.
-const VERSION: u32 = 5;
 
 pub(super) struct Follower {
     service: ServiceName,
@@ -46,10 +45,12 @@ pub(super) struct News {
 
 impl News {
     pub(super) fn are_stale(&self) -> bool {
-        self.age
-            .lock()
-            .as_ref()
-            .is_none_or(|age| age() >= STALE_AFTER)
+        self.age() >= STALE_AFTER
+    }
+
+    /// How long ago a server with a quorum has confirmed the routes.
+    pub(super) fn age(&self) -> Duration {
+        self.age.lock().as_ref().map_or(Duration::MAX, |age| age())
     }
 }
 
@@ -86,7 +87,13 @@ impl Follower {
     /// Runs until its future is dropped.
     pub(super) async fn run(self, clients: Clients) {
         let routes = self.publish.subscribe();
-        let mut saved = timeout(SAVED_AFTER, self.load()).await.ok().flatten();
+        let loading = saved::load(&self.file, self.role);
+        let mut saved = timeout(SAVED_AFTER, loading).await.ok().flatten();
+        // The doubts also hold for the routes that the servers send. They alone are no news.
+        self.publish.send_if_modified(|routes| {
+            routes.claims = saved.as_ref().map_or_default(|saved| saved.claims.clone());
+            false
+        });
         if let Some(last) = saved.take_if(|saved| saved.is_final) {
             self.publish.send_replace(last);
         }
@@ -94,23 +101,13 @@ impl Follower {
         tokio::join!(following, self.keep_saved(routes, saved));
     }
 
-    async fn load(&self) -> Option<Routes> {
-        let bytes = tokio::fs::read(&self.file).await.ok()?;
-        let (version, groups, durability, is_final): (u32, _, _, _) =
-            serde_json::from_slice(&bytes).ok()?;
-        (version == VERSION).then(|| Routes {
-            durability,
-            is_final,
-            ..Routes::to(groups)
-        })
-    }
-
-    async fn follow(&self, client: Client) {
+    fn filter(&self) -> Filter {
         let mut filter = Filter {
             kinds: [
                 RecordKind::Service,
                 RecordKind::Assignment,
                 RecordKind::Instance,
+                RecordKind::Automation,
                 RecordKind::Pause,
             ]
             .into(),
@@ -119,6 +116,11 @@ impl Follower {
         if self.role != InstanceRole::Primary {
             filter.kinds.extend([RecordKind::Node, RecordKind::Pin]);
         }
+        filter
+    }
+
+    async fn follow(&self, client: Client) {
+        let filter = self.filter();
         let watch = || {
             let mirror = client.mirror(&filter);
             *self.age.lock() = Some(Box::new(mirror.age()));
@@ -130,7 +132,14 @@ impl Follower {
         loop {
             let news = tokio::select! {
                 records = mirror.next() => match records.map(|records| View { records, service }) {
-                    Ok(view) if self.role != InstanceRole::Peer && view.is_recovering() => continue,
+                    Ok(view) if self.role != InstanceRole::Peer && view.is_recovering() => {
+                        routes.forget_reports();
+                        self.publish.send_if_modified(|current| {
+                            current.forget_reports();
+                            false
+                        });
+                        continue;
+                    }
                     Ok(view) if self.publish.borrow().is_final && !view.has_primary() => continue,
                     view => view.map(|view| self.routes(&view)),
                 },
@@ -168,9 +177,12 @@ impl Follower {
             }
             // Publishing wakes every connection, so skip unchanged routes. Always publish the first
             // answer, or `keep_saved` would fall back to the saved routes.
-            if std::mem::take(&mut is_first) || *self.publish.borrow() != routes {
-                self.publish.send_replace(routes.clone());
-            }
+            self.publish.send_if_modified(|current| {
+                let routes = routes.clone().succeeding(current);
+                let is_news = std::mem::take(&mut is_first) || *current != routes;
+                *current = routes;
+                is_news
+            });
         }
     }
 
@@ -217,8 +229,7 @@ impl Follower {
         }
     }
 
-    /// Saves the routes. Otherwise a proxy that restarts while all servers are down would cut its
-    /// clients off. An outdated route is safe, because a former primary is fenced.
+    /// Falls back to the saved routes if no server answers, and saves each change.
     async fn keep_saved(&self, mut routes: watch::Receiver<Routes>, saved: Option<Routes>) {
         if timeout(SAVED_AFTER, routes.changed()).await.is_err() {
             match saved {
@@ -229,29 +240,33 @@ impl Follower {
                 }
             }
         }
+        let mut written = None;
         loop {
-            let (file, now) = (self.file.clone(), routes.borrow_and_update().clone());
-            if let Ok(Err(why)) = tokio::task::spawn_blocking(move || save(&file, &now)).await {
-                tracing::warn!(%why, "cannot save the proxy's routes for its next start. Clients are not \
-                    affected now. Check the disk of its proxy_dir");
+            let (file, now) = (
+                self.file.clone(),
+                SavedRoutes::of(&routes.borrow_and_update()),
+            );
+            if written.as_ref() != Some(&now) {
+                let write = move || now.write(&file).map(|()| now);
+                match tokio::task::spawn_blocking(write).await {
+                    Ok(Ok(now)) => written = Some(now),
+                    Ok(Err(why)) => {
+                        written = None;
+                        tracing::warn!(%why, "cannot save the proxy's routes for its next start. Clients are not \
+                            affected now. Check the disk of its proxy_dir");
+                    }
+                    Err(_runtime_stops) => {}
+                }
             }
             let _never_closed = routes.changed().await;
         }
     }
 }
 
-/// Syncs the file, because a power cut must not bring back routes from before the proxy became
-/// durable. The reader ignores a damaged file.
-fn save(file: &Path, routes: &Routes) -> std::io::Result<()> {
-    tenure_host::durable::create_private_directory(file.parent().unwrap_or(file))?;
-    let bytes =
-        serde_json::to_vec(&(VERSION, &routes.groups, &routes.durability, routes.is_final))?;
-    tenure_host::durable::write(file, &bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
+    use std::path::Path;
 
     use tenure_core::{
         Assignment, Endpoint, Epoch, Incarnation, Instance, Member, NodeId, Note, Policy,

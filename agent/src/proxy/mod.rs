@@ -5,6 +5,7 @@
 //! breaks no connection, and load on a proxy delays no heartbeat or fence. That process follows the
 //! servers itself, and needs the agent only for its first key.
 
+mod claim;
 mod connection;
 mod dialer;
 mod follow;
@@ -14,9 +15,11 @@ mod refusal;
 mod relay;
 mod report;
 mod routes;
+mod saved;
 mod servers;
 #[cfg(test)]
 mod tests;
+mod vouchers;
 
 use std::io;
 use std::path::Path;
@@ -26,7 +29,7 @@ use std::time::Duration;
 use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
 use tenure_core::{Endpoint, InstanceRole, ServiceName};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
 use crate::config::{AgentConfig, ProxyConfig};
@@ -41,6 +44,7 @@ pub use report::ProxyReport;
 pub(crate) use report::follow_reports;
 use routes::Routes;
 use servers::{ServerAccess, with_each_client};
+use vouchers::Vouchers;
 
 /// The control socket of the proxy process, in `proxy_dir`.
 const SOCKET: &str = "proxy.sock";
@@ -148,6 +152,7 @@ impl Proxies {
             let running = self.running.iter().map(|running| ProxyReport {
                 has_key: self.servers.has_key(),
                 is_cut_off: running.news.are_stale(),
+                version: Some(report::VERSION.to_owned()),
                 ..running.proxy.report()
             });
             let reports = Vec::from_iter(running.chain(self.failed.clone()));
@@ -250,11 +255,20 @@ impl Proxies {
             connections_max: self.connections_possible(config),
             ..config.clone()
         };
-        let proxy = Proxy::new(limited, barriers, routes, self.dialer.clone());
         let (mut accepting, mut background) = (JoinSet::new(), JoinSet::new());
         let follower = Follower::new(&self.config, config, publish.clone());
         let news = follower.news();
+        let vouchers = Arc::new(Vouchers {
+            cluster: self.config.cluster.clone(),
+            service: config.service.clone(),
+            routes: publish.clone(),
+            news: follower.news(),
+            suspicion: Notify::new(),
+        });
+        let dialer = self.dialer.clone();
+        let proxy = Proxy::new(limited, barriers, routes, Arc::downgrade(&vouchers), dialer);
         background.spawn(follower.run(self.servers.clients()));
+        background.spawn(vouchers.run(self.servers.clients()));
         background.spawn(proxy.clone().keep_testing());
         if config.role != InstanceRole::Peer {
             let service = config.service.clone();

@@ -27,6 +27,8 @@ const FOLLOWS_WITHIN: Duration = Duration::from_secs(3);
 const NEW_KEY_EVERY: Duration = Duration::from_secs(10);
 /// The proxy process is not trusted, and the servers end a session whose heartbeat is too large.
 const UNREACHABLE_MAX: usize = 16;
+/// The version of this program.
+pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The state of one proxy.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -48,6 +50,20 @@ pub struct ProxyReport {
     /// Whether it has had no news from the servers for some seconds.
     #[serde(default)]
     pub(crate) is_cut_off: bool,
+    /// The version of its process. None in a report that the agent has made up for it.
+    #[serde(default = "last_unstated_version")]
+    pub(crate) version: Option<String>,
+}
+
+/// The only version that runs beside this one, and does not state its own.
+fn last_unstated_version() -> Option<String> {
+    Some("0.3.0".to_owned())
+}
+
+/// After a rollback the proxies may be newer than their agent, which does no harm.
+fn is_older(version: &str, than: &str) -> bool {
+    let [version, than] = [version, than].map(semver::Version::parse);
+    matches!((version, than), (Ok(version), Ok(than)) if version < than)
 }
 
 /// The counters of one proxy since it started.
@@ -126,6 +142,7 @@ impl ProxyReport {
             unreachable: Vec::new(),
             has_key: false,
             is_cut_off: false,
+            version: None,
         }
     }
 
@@ -141,6 +158,7 @@ impl ProxyReport {
     }
 
     pub(crate) fn status(&self) -> ProxyStatus {
+        let version = self.version.as_deref();
         ProxyStatus {
             service: self.service.clone(),
             role: self.role,
@@ -149,6 +167,8 @@ impl ProxyReport {
             error: self.error.as_deref().map(Note::truncated),
             unreachable: Vec::from_iter(self.unreachable.iter().take(UNREACHABLE_MAX).cloned()),
             is_cut_off: self.is_cut_off,
+            version: version.map(Note::truncated),
+            is_outdated: version.is_some_and(|version| is_older(version, VERSION)),
         }
     }
 }
@@ -265,7 +285,8 @@ mod tests {
         let long = "x".repeat(100_000);
         let report = ProxyReport {
             listen: long.clone(),
-            error: Some(long),
+            error: Some(long.clone()),
+            version: Some(long),
             unreachable: vec![Endpoint::new("10.0.0.1:6379").expect("an address"); 5_000],
             service: ServiceName::new("cache").expect("a name"),
             role: InstanceRole::Primary,
@@ -276,5 +297,23 @@ mod tests {
         };
         let sent = tenure_proto::v1::ProxyStatus::from(&report.status());
         ProxyStatus::try_from(sent).expect("accepted by a server");
+    }
+
+    #[test]
+    fn a_proxy_is_outdated_if_it_is_older_than_its_agent_or_states_no_version() {
+        let status = |more: &str| {
+            let text = format!(
+                r#"{{"listen":"a:1","service":"db","role":"primary","confirmed_ms":1,"error":null,"unreachable":[]{more}}}"#
+            );
+            let report: ProxyReport = serde_json::from_str(&text).expect("a report");
+            let status = report.status();
+            (status.version.map(String::from), status.is_outdated)
+        };
+        assert_eq!(status(""), (Some("0.3.0".to_owned()), true));
+        assert_eq!(status(r#","version":null"#), (None, false));
+        for (version, is_outdated) in [("0.3.1", true), (VERSION, false), ("100.0.0", false)] {
+            let stated = status(&format!(r#","version":"{version}""#));
+            assert_eq!(stated, (Some(version.to_owned()), is_outdated));
+        }
     }
 }

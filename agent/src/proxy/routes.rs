@@ -3,10 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use tenure_core::vouching::Trust;
 use tenure_core::{
-    Assignment, BarrierKind, Endpoint, Epoch, Era, Health, Instance, InstanceRole, Key, Lifecycle,
-    NodeName, NodeRecord, PinKind, Policy, Record, Scope, ServiceName,
+    Assignment, Automation, BarrierKind, Endpoint, Epoch, Era, Health, Instance, InstanceRole, Key,
+    Lifecycle, NodeName, NodeRecord, PinKind, Policy, Record, Scope, ServiceName,
 };
+
+use super::claim::{Claim, Witness};
 
 /// Where a proxy's connections go.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -27,6 +30,8 @@ pub(super) struct Routes {
     pub(super) lacks_barrier: bool,
     /// Whether the service is leaving Tenure, or has left. These routes then outlast its records.
     pub(super) is_final: bool,
+    /// The data that each address must have. Empty for a service without data.
+    pub(super) claims: BTreeMap<Endpoint, Claim>,
 }
 
 /// What an answer of the primary waits for.
@@ -60,7 +65,32 @@ impl Routes {
     /// Whether an open connection must end. So must one that was opened before the proxy knew of a
     /// barrier.
     pub(super) fn drops(&self, target: &Endpoint, is_durable: bool) -> bool {
-        !self.kept.contains(target) || (self.durability.is_some() && !is_durable)
+        !self.kept.contains(target)
+            || (self.durability.is_some() && !is_durable)
+            || matches!(self.trust(target), Trust::Denied(_))
+    }
+
+    /// What is known of the instance at an address.
+    pub(super) fn trust(&self, target: &Endpoint) -> Trust {
+        let claim = self.claims.get(target);
+        claim.map_or(Trust::Served, |claim| claim.trust)
+    }
+
+    /// These routes, with what the proxy has found out under the earlier ones.
+    pub(super) fn succeeding(mut self, earlier: &Self) -> Self {
+        for (target, claim) in &mut self.claims {
+            if let Some(earlier) = earlier.claims.get(target) {
+                claim.succeed(earlier);
+            }
+        }
+        self
+    }
+
+    /// Notes that the log no longer calls any instance healthy.
+    pub(super) fn forget_reports(&mut self) {
+        for claim in self.claims.values_mut() {
+            claim.revoked_within = None;
+        }
     }
 
     /// The targets in the order in which the connection with this number tries them.
@@ -82,10 +112,55 @@ pub(super) struct View<'a> {
 impl View<'_> {
     /// The routes of a proxy on the node `own`.
     pub(super) fn routes(&self, role: InstanceRole, own: &NodeName) -> Routes {
-        match role {
+        let routes = match role {
             InstanceRole::Primary => self.to_primary().unwrap_or_default(),
             InstanceRole::Replica | InstanceRole::Peer => self.to_nearest(role, own),
-        }
+        };
+        let is_needed = |instance: &&Instance| {
+            let at = &instance.endpoint;
+            routes.kept.contains(at) || routes.standbys.contains(at)
+        };
+        let claim = |instance: &Instance| Some((instance.endpoint.clone(), self.claim(instance)?));
+        let claims = self
+            .instances()
+            .filter(is_needed)
+            .filter_map(claim)
+            .collect();
+        Routes { claims, ..routes }
+    }
+
+    /// None if the log names no data for the service.
+    fn claim(&self, instance: &Instance) -> Option<Claim> {
+        let assignment = self.assignment()?;
+        let primary = assignment.primary?.node;
+        assignment.identities.get(&primary)?;
+        let witness = |instance: &Instance| {
+            let agent = instance.report.facts.agent.as_ref();
+            let identity = assignment.identities.get(&instance.node);
+            Witness {
+                data: identity.map(|identity| identity.data),
+                agent: agent.and_then(|agent| Some((instance.node, agent.pledges.clone()?))),
+            }
+        };
+        let replicas = self.instances().filter(|other| {
+            instance.node == primary
+                && other.node != primary
+                && assignment.in_sync.contains(&other.node)
+        });
+        let reported_in = instance.report.role.map(|(_, epoch)| epoch);
+        let serves = instance.report.health.serves() && reported_in == Some(assignment.epoch);
+        let automation = match self.records.get(&Key::Automation) {
+            Some(Record::Automation(automation)) => **automation,
+            _ => Automation::default(),
+        };
+        let lease = assignment.lease_limit.longest(automation.longest_lease());
+        Some(Claim {
+            own: witness(instance),
+            replicas: replicas.map(witness).collect(),
+            reported_in,
+            revoked_within: serves.then(|| lease.plus(automation.agent_grace)),
+            trust: Trust::Unasked,
+        })
     }
 
     /// Whether the servers have lost track of the primary. It may still serve.

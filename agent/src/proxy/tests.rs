@@ -148,6 +148,7 @@ impl Rig {
                 config,
                 [("by-hand", by_hand)].into(),
                 routes.subscribe(),
+                std::sync::Weak::new(),
                 Arc::default(),
             ),
             routes,

@@ -358,6 +358,12 @@ async fn one(
             ));
         }
     }
+    setup.report.checks.extend(checks_of(&store));
+    Ok(Some(store).filter(is_fit))
+}
+
+/// The findings of a store, with statements that an operator can paste.
+fn checks_of(store: &Store) -> Vec<Checked> {
     let mut checks = Checked::of_instance(
         &format!("{} at {}", store.service, store.address),
         store.found.clone(),
@@ -366,8 +372,7 @@ async fn one(
         .iter_mut()
         .flat_map(|check| &mut check.statements)
         .for_each(|statement| *statement = store.with_password(statement));
-    setup.report.checks.extend(checks);
-    Ok(Some(store).filter(is_fit))
+    checks
 }
 
 impl Store {

@@ -66,7 +66,7 @@ Example:
     MayStop(may_stop::MayStopArgs),
     /// Show how the primaries are distributed, and spread them evenly with switchovers
     Balance(balance::BalanceArgs),
-    /// Show the version of each server and agent
+    /// Show the version of each server, agent and proxy
     #[command(after_help = "Example:\n  tenure cluster versions")]
     Versions,
     /// Finalize an upgrade, which enables the new version's features and rules out a rollback

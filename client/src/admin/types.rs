@@ -2,7 +2,10 @@
 
 use crate::{Error, Header, discovery::all_parsed};
 use serde::Serialize;
-use tenure_core::{Finding, LogIndex, Revision, ServerId, Timestamp, summary::ServiceSummary};
+use std::collections::BTreeMap;
+use tenure_core::{
+    Finding, LogIndex, NodeId, Revision, ServerId, Timestamp, summary::ServiceSummary,
+};
 use tenure_proto::v1;
 
 /// The server that a query is sent to.
@@ -54,6 +57,9 @@ pub struct ClusterStatus {
     pub services: u64,
     /// Number of instances.
     pub instances: u64,
+    /// The version of the proxy process on each node that has one, if it is known. Only the leader
+    /// lists them.
+    pub proxy_versions: BTreeMap<NodeId, Option<String>>,
 }
 
 /// The primary of one service.
@@ -216,7 +222,12 @@ fn primary_status(wire: v1::PrimaryStatus) -> PrimaryStatus {
 }
 
 pub(super) fn cluster_status(wire: v1::StatusResponse) -> Result<ClusterStatus, Error> {
+    let proxy_versions = wire.proxies.iter().flat_map(|proxies| {
+        let nodes = proxies.nodes.iter();
+        nodes.map(|node| (NodeId(*node), proxies.version.clone()))
+    });
     Ok(ClusterStatus {
+        proxy_versions: proxy_versions.collect(),
         header: Header::from_wire(wire.header)?,
         cluster: wire.cluster,
         version: wire.version,

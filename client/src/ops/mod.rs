@@ -190,6 +190,10 @@ impl Ops {
     /// The health of the cluster, as the leader sees it. If no leader answers, another server does,
     /// and a finding says so.
     pub async fn status(&self) -> Result<StatusView, Error> {
+        Ok(self.cluster_status().await?.into())
+    }
+
+    async fn cluster_status(&self) -> Result<crate::ClusterStatus, Error> {
         let admin = self.client.admin();
         // A server that is cut off would report a lost quorum while the others have one. So look
         // for a leader first.
@@ -199,9 +203,9 @@ impl Ops {
             && let Ok(Ok(status)) =
                 timeout(HEALTH_WITHIN, admin.status(Consistency::Linearizable)).await
         {
-            return Ok(status.into());
+            return Ok(status);
         }
-        Ok(admin.status(Consistency::ANY_AGE).await?.into())
+        admin.status(Consistency::ANY_AGE).await
     }
 
     /// The digest of each server's state. It needs no quorum. [`DigestView::compare`] judges them.

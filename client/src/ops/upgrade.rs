@@ -4,12 +4,12 @@
     reason = "a field has a comment where its name does not say all"
 )]
 
-use super::{DoneView, Ops, declined};
+use super::{DoneView, Ops, StatusView, declined};
 use crate::Error;
 use serde::Serialize;
 use tenure_core::{Command, RecordKind, wording::listed};
 
-/// The versions of all servers and agents.
+/// The versions of all servers, agents and proxies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -21,24 +21,31 @@ pub struct VersionsView {
     pub processes: Vec<VersionView>,
 }
 
-/// One server or agent. An agent's values are those of its latest report.
+/// One server, agent or proxy process. An agent's values are those of its latest report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct VersionView {
-    /// Such as `server 1` or `node db-1`.
+    /// Such as `server 1`, `node db-1` or `proxies of db-1`.
     pub process: String,
-    /// Null for a server that does not answer, and for a node whose agent has reported no instance.
+    /// Null for a process that does not answer, for a node whose agent has reported no instance,
+    /// and for the proxies of an agent of 0.3.0.
     pub version: Option<String>,
+    /// Null also for proxies, which work at any feature level.
     pub feature_level: Option<u32>,
 }
 
 impl Ops {
-    /// The version and the feature level of each server and agent.
+    /// The version and the feature level of each server and agent, and the version of each node's
+    /// proxies.
     pub async fn versions(&self) -> Result<VersionsView, Error> {
         use RecordKind::{Instance, Node, Settings};
-        let (status, state) =
-            tokio::try_join!(self.status(), self.state(&[Settings, Node, Instance], &[]))?;
+        let (mut status, state) = tokio::try_join!(
+            self.cluster_status(),
+            self.state(&[Settings, Node, Instance], &[])
+        )?;
+        let mut proxies = std::mem::take(&mut status.proxy_versions);
+        let status = StatusView::from(status);
         let mut processes = Vec::new();
         for server in &status.servers {
             processes.push(VersionView {
@@ -54,6 +61,11 @@ impl Ops {
                 version: agent.map(|agent| agent.version.to_string()),
                 feature_level: agent.map(|agent| agent.feature_level),
             });
+            processes.extend(proxies.remove(&node.id).map(|version| VersionView {
+                process: format!("proxies of {}", node.name),
+                version,
+                feature_level: None,
+            }));
         }
         Ok(VersionsView {
             feature_level: state.settings().feature_level,

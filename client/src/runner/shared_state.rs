@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use parking_lot::{Mutex, MutexGuard};
 use tenure_core::agent::{Agent, AgentInput, AgentOutput, WriteRight};
 use tenure_core::store::{FenceKind, Observation, StoreRequest};
+use tenure_core::vouching::Sighting;
 use tenure_core::{Fault, Moment, ServiceName};
+use tokio::sync::watch;
 
 /// Why the agent fences an instance, as the metrics name it.
 pub const FENCE_CAUSES: [&str; 4] = ["switchover", "lease_expired", "deposed", "not_primary"];
@@ -35,6 +37,8 @@ pub struct RunnerState {
     pub unkept: Option<String>,
     /// The agents from which a primary of this node would get no pledges.
     pub pledge_faults: Vec<Fault>,
+    /// Those of the instances about which a proxy has asked.
+    sightings: BTreeMap<ServiceName, watch::Sender<Sighting>>,
 }
 
 /// The lock around [`RunnerState`]. Hold it for microseconds only.
@@ -55,6 +59,7 @@ impl SharedState {
             fences: BTreeMap::new(),
             unkept: None,
             pledge_faults: Vec::new(),
+            sightings: BTreeMap::new(),
         }))
     }
 
@@ -67,10 +72,15 @@ impl SharedState {
 impl RunnerState {
     /// Passes inputs to the state machine, and notes them for the checks.
     pub fn handle(&mut self, now: Moment, inputs: Vec<AgentInput>, out: &mut Vec<AgentOutput>) {
+        let mut reported = Vec::new();
         for input in &inputs {
             self.note(now, input);
+            if let AgentInput::Reported { service, .. } = input {
+                reported.push(service.clone());
+            }
         }
         self.machine.handle_all(now, inputs, out);
+        reported.iter().for_each(|service| self.show(service));
         for output in out.iter() {
             if let AgentOutput::Request {
                 service,
@@ -80,6 +90,21 @@ impl RunnerState {
             {
                 self.count_fence(now, service, *kind);
             }
+        }
+    }
+
+    /// Follows what the agent sees of an instance. None if the node has no such instance.
+    pub fn sightings(&mut self, service: &ServiceName) -> Option<watch::Receiver<Sighting>> {
+        let now = self.machine.sighting(service)?;
+        let shown = self.sightings.entry(service.clone());
+        Some(shown.or_insert_with(|| watch::Sender::new(now)).subscribe())
+    }
+
+    fn show(&self, service: &ServiceName) {
+        if let Some(shown) = self.sightings.get(service)
+            && let Some(now) = self.machine.sighting(service)
+        {
+            shown.send_if_modified(|before| std::mem::replace(before, now) != now);
         }
     }
 

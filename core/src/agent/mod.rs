@@ -21,6 +21,7 @@ pub use io::{AgentInput, AgentOutput, PersistentRules, PersistentService, Persis
 pub use standing::WriteRight;
 
 use crate::store::{Goal, Maintenance, Reporter};
+use crate::vouching::Sighting;
 use crate::{
     ControlLoss, Epoch, HighWaterMark, InstanceStatus, Lifecycle, Millis, Moment, PledgeRequest,
     ServiceName, lease,
@@ -283,6 +284,16 @@ impl Agent {
     #[must_use]
     pub fn goal_of(&self, service: &ServiceName) -> Option<&Goal> {
         self.instances.get(service)?.goal.as_ref()
+    }
+
+    /// What the agent has seen last of the instance of a service. It vouches by that.
+    #[must_use]
+    pub fn sighting(&self, service: &ServiceName) -> Option<Sighting> {
+        let instance = self.instances.get(service)?;
+        Some(Sighting::of(
+            &instance.report.seen,
+            instance.seen.identity(),
+        ))
     }
 
     /// Whether the latest grant says that the instance of a service is too far behind to get reads.

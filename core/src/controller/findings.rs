@@ -8,8 +8,8 @@
 
 use super::{Context, cluster::Cluster};
 use crate::{
-    FaultKind, Finding, Health, InstanceRole, InstanceStatus, NodeId, PeersPolicy, Policy, Problem,
-    ProxyStatus, Service, ServiceKind, ServiceName,
+    FaultKind, Finding, Health, InstanceRole, InstanceStatus, NodeId, Note, PeersPolicy, Policy,
+    Problem, ProxyStatus, Service, ServiceKind, ServiceName,
     Severity::{Critical, Unknown, Warning},
     Subject, Zone,
     copies::Catalog,
@@ -270,7 +270,7 @@ impl<'a> Heard<'a> {
                     false => Problem::InstanceDown { node, why },
                 }
             });
-            let warning = report.facts.warning.as_ref().map(crate::Note::as_str);
+            let warning = report.facts.warning.as_ref().map(Note::as_str);
             let warning =
                 warning.filter(|warning| !is_unwell || !report.note.as_str().contains(warning));
             let warns = warning.map(|warning| Problem::InstanceWarns {
@@ -385,13 +385,33 @@ pub(super) fn of_proxies(
     all.iter().filter_map(finding).take(NAMED_MAX).collect()
 }
 
-/// The faults of agents that belong to no service. A server that is down has a finding of its own.
+/// The nodes with proxies, by the version of their proxy process. None stands for an unknown one.
+pub(super) fn proxy_versions(
+    ctx: Context<'_>,
+    cluster: &Cluster,
+) -> BTreeMap<Option<Note>, Vec<NodeId>> {
+    let mut nodes = BTreeMap::<_, Vec<_>>::new();
+    for known in cluster.members.iter().filter(|known| known.is_heard(ctx)) {
+        let proxies = known.beat.self_tests.proxies.iter();
+        if let Some(version) = proxies.map(|proxy| &proxy.version).max() {
+            let of_version = nodes.entry(version.clone()).or_default();
+            of_version.push(known.member.node);
+        }
+    }
+    nodes
+}
+
+/// The faults of agents that belong to no service, and their outdated proxies. A server that is
+/// down has a finding of its own.
 pub(super) fn of_agents(ctx: Context<'_>, cluster: &Cluster, answering: &[String]) -> Vec<Finding> {
-    let (mut own, mut of_sessions) = (Vec::new(), Vec::new());
+    let (mut own, mut of_sessions, mut outdated) = (Vec::new(), Vec::new(), Vec::new());
     for known in cluster.members.iter().filter(|known| known.is_heard(ctx)) {
         let finding = |problem: Problem| {
             problem.of(Subject::Node(ctx.state.named(known.member.node)), Warning)
         };
+        let mut proxies = known.beat.self_tests.proxies.iter();
+        let old = proxies.find_map(|proxy| proxy.version.clone().filter(|_| proxy.is_outdated));
+        outdated.extend(old.map(|version| finding(Problem::ProxiesOutdated { version })));
         for fault in &known.beat.self_tests.faults {
             let why = fault.why.clone();
             if fault.kind == FaultKind::Agent {
@@ -404,7 +424,7 @@ pub(super) fn of_agents(ctx: Context<'_>, cluster: &Cluster, answering: &[String
             }
         }
     }
-    [own, of_sessions]
+    [own, of_sessions, outdated]
         .into_iter()
         .flat_map(|findings| findings.into_iter().take(NAMED_MAX))
         .collect()

@@ -279,6 +279,19 @@ impl Controller {
         )
     }
 
+    /// The nodes with proxies, by the version of their proxy process, which may be unknown. None
+    /// when this server does not lead.
+    #[must_use]
+    pub fn proxy_versions(
+        &self,
+        now: Moment,
+        wall: Timestamp,
+        state: &State,
+    ) -> Option<std::collections::BTreeMap<Option<crate::Note>, Vec<NodeId>>> {
+        let (ctx, leader) = (self.context(now, wall, state), self.leader.as_ref()?);
+        Some(findings::proxy_versions(ctx, &leader.cluster))
+    }
+
     /// Forecasts the decision for each service that would lose its primary with these nodes, or a
     /// replica that its writes need. The function that decides on real failovers also makes the
     /// forecast. None when this server does not lead.

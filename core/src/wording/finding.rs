@@ -171,8 +171,8 @@ impl Display for Finding {
             ),
             Problem::ProxyFails { node, listen, why } => write!(
                 f,
-                "The proxy for {name} at {listen} on {node} cannot serve clients.{} Fix that on {node}, or on its way \
-                 to the instance.",
+                "The proxy for {name} at {listen} on {node} cannot serve clients.{} Check that proxy, the instance, \
+                 and the way between them.",
                 quoted(why)
             ),
             Problem::ProxyCutOff { node, listen } => write!(
@@ -188,6 +188,11 @@ impl Display for Finding {
                 f,
                 "The proxy for {name} on {node} would serve nobody after a failover to {replica}. Let {node} connect to \
                  {address}."
+            ),
+            Problem::ProxiesOutdated { version } => write!(
+                f,
+                "The proxies on {name} still run version {version}, so they lack the fixes of the installed version. \
+                 Run `systemctl restart tenure-proxy` on {name}, which closes their clients' connections."
             ),
             Problem::AgentFails { why } => {
                 write!(f, "The agent on {name} reports an error: {why}.")

@@ -25,6 +25,7 @@ mod service;
 mod status;
 mod summary;
 mod topology;
+mod vouching;
 
 #[cfg(test)]
 mod tests;

@@ -80,6 +80,11 @@ impl TryFrom<v1::ProxyStatus> for ProxyStatus {
                 .map(|error| field::note("error", &error))
                 .transpose()?,
             is_cut_off: wire.is_cut_off,
+            version: wire
+                .version
+                .map(|version| field::note("version", &version))
+                .transpose()?,
+            is_outdated: wire.is_outdated,
             unreachable: field::list(
                 "unreachable",
                 wire.unreachable,
@@ -99,6 +104,8 @@ impl From<&ProxyStatus> for v1::ProxyStatus {
             confirmed_ms: proxy.confirmed.map(|confirmed| confirmed.0),
             error: proxy.error.clone().map(String::from),
             is_cut_off: proxy.is_cut_off,
+            version: proxy.version.clone().map(String::from),
+            is_outdated: proxy.is_outdated,
             unreachable: proxy.unreachable.iter().map(ToString::to_string).collect(),
         }
     }

@@ -3092,6 +3092,18 @@ pub struct StatusResponse {
     /// One for each service of any kind. Empty if the request names a service.
     #[prost(message, repeated, tag = "13")]
     pub summaries: ::prost::alloc::vec::Vec<ServiceSummary>,
+    /// The nodes with proxies, by version. Only the leader knows them.
+    #[prost(message, repeated, tag = "14")]
+    pub proxies: ::prost::alloc::vec::Vec<ProxyVersion>,
+}
+/// The nodes whose proxy process runs one version.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProxyVersion {
+    /// Absent if the process does not answer, or the node's agent is too old to tell.
+    #[prost(string, optional, tag = "1")]
+    pub version: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, repeated, tag = "2")]
+    pub nodes: ::prost::alloc::vec::Vec<u64>,
 }
 /// The state of one service, in brief.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -5216,6 +5228,30 @@ pub mod admin_server {
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VouchRequest {
+    /// The id of the cluster.
+    #[prost(string, tag = "1")]
+    pub cluster: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub service: ::prost::alloc::string::String,
+    /// The identity that the log names for the data of the agent's own instance. Absent if that is no member.
+    #[prost(uint64, optional, tag = "3")]
+    pub data: ::core::option::Option<u64>,
+    /// The address of the primary, which the agent is to compare with its own instance. Empty asks about that instance
+    /// itself.
+    #[prost(string, tag = "4")]
+    pub primary: ::prost::alloc::string::String,
+    /// What the caller has heard last of the agent's own instance. The agent answers as soon as it would say something
+    /// else, or after half a second.
+    #[prost(enumeration = "Testimony", optional, tag = "5")]
+    pub known: ::core::option::Option<i32>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VouchResponse {
+    #[prost(enumeration = "Testimony", tag = "1")]
+    pub testimony: i32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CallRequest {
     /// The id of the cluster.
     #[prost(string, tag = "1")]
@@ -5400,6 +5436,12 @@ pub struct ProxyStatus {
     /// Whether it gets no news from the servers, although its agent does.
     #[prost(bool, tag = "7")]
     pub is_cut_off: bool,
+    /// The version of its process. Absent if that is unknown.
+    #[prost(string, optional, tag = "8")]
+    pub version: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether that version is older than the agent's.
+    #[prost(bool, tag = "9")]
+    pub is_outdated: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PrimaryState {
@@ -5735,6 +5777,50 @@ pub struct PledgeRequest {
 pub struct PledgeResponse {
     #[prost(bool, tag = "1")]
     pub pledged: bool,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Testimony {
+    /// The agent cannot tell.
+    Unspecified = 0,
+    /// The instance has the data that the log names.
+    Vouches = 1,
+    /// Its process has exited.
+    Exited = 2,
+    /// Its data have another identity.
+    OtherIdentity = 3,
+    /// It lacks writes that the agent's own instance has.
+    LacksWrites = 4,
+    /// It refuses the login that the agent's own instance accepts.
+    RefusesLogin = 5,
+}
+impl Testimony {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "TESTIMONY_UNSPECIFIED",
+            Self::Vouches => "TESTIMONY_VOUCHES",
+            Self::Exited => "TESTIMONY_EXITED",
+            Self::OtherIdentity => "TESTIMONY_OTHER_IDENTITY",
+            Self::LacksWrites => "TESTIMONY_LACKS_WRITES",
+            Self::RefusesLogin => "TESTIMONY_REFUSES_LOGIN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "TESTIMONY_UNSPECIFIED" => Some(Self::Unspecified),
+            "TESTIMONY_VOUCHES" => Some(Self::Vouches),
+            "TESTIMONY_EXITED" => Some(Self::Exited),
+            "TESTIMONY_OTHER_IDENTITY" => Some(Self::OtherIdentity),
+            "TESTIMONY_LACKS_WRITES" => Some(Self::LacksWrites),
+            "TESTIMONY_REFUSES_LOGIN" => Some(Self::RefusesLogin),
+            _ => None,
+        }
+    }
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -6154,7 +6240,7 @@ pub mod pledge_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Every agent serves this for other agents, and for the servers.
+    /// Every agent serves this for other agents, for the servers and for the proxies.
     #[derive(Debug, Clone)]
     pub struct PledgeClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -6274,6 +6360,25 @@ pub mod pledge_client {
             req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Pledge", "Call"));
             self.inner.unary(req, path, codec).await
         }
+        /// Asks whether an instance has the data that the log names. It changes nothing.
+        pub async fn vouch(
+            &mut self,
+            request: impl tonic::IntoRequest<super::VouchRequest>,
+        ) -> std::result::Result<tonic::Response<super::VouchResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Small::default();
+            let path = http::uri::PathAndQuery::from_static("/tenure.v1.Pledge/Vouch");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Pledge", "Vouch"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -6301,8 +6406,13 @@ pub mod pledge_server {
             &self,
             request: tonic::Request<super::CallRequest>,
         ) -> std::result::Result<tonic::Response<super::CallResponse>, tonic::Status>;
+        /// Asks whether an instance has the data that the log names. It changes nothing.
+        async fn vouch(
+            &self,
+            request: tonic::Request<super::VouchRequest>,
+        ) -> std::result::Result<tonic::Response<super::VouchResponse>, tonic::Status>;
     }
-    /// Every agent serves this for other agents, and for the servers.
+    /// Every agent serves this for other agents, for the servers and for the proxies.
     #[derive(Debug)]
     pub struct PledgeServer<T> {
         inner: Arc<T>,
@@ -6450,6 +6560,49 @@ pub mod pledge_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CallSvc(inner);
+                        let codec = crate::codec::Small::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tenure.v1.Pledge/Vouch" => {
+                    #[allow(non_camel_case_types)]
+                    struct VouchSvc<T: Pledge>(pub Arc<T>);
+                    impl<T: Pledge> tonic::server::UnaryService<super::VouchRequest>
+                    for VouchSvc<T> {
+                        type Response = super::VouchResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::VouchRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Pledge>::vouch(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = VouchSvc(inner);
                         let codec = crate::codec::Small::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -284,7 +284,7 @@ impl Members {
                 self.has_absent_copies(),
                 "a best survivor takes over beside a bounded copy that gives no answer",
                 |_, state| {
-                    let is_absent = |node| state.log.bounds[node].is_some();
+                    let is_absent = |node: Node| state.log.bounds[node].is_some();
                     state.has_succeeded(Receipt::HasAllThatSurvived)
                         && Node::ALL.into_iter().any(is_absent)
                 },

@@ -14,6 +14,7 @@ use tenure_core::{Endpoint, Epoch};
 use crate::connection::process::Process;
 use crate::connection::{Connector, On};
 use crate::facts::Notes;
+use crate::facts::lineage::DataSet;
 use crate::layout::{Layout, Task};
 use crate::release::Release;
 use crate::run::probe::RowWriter;
@@ -80,6 +81,23 @@ impl OperatorTools for Tools {
         })
     }
 
+    fn is_covered_by<'a>(
+        &'a self,
+        primary: &'a Endpoint,
+    ) -> DriverFuture<'a, Result<Option<bool>, ConnectionError>> {
+        Box::pin(async move {
+            let Ok(Some(own)) = self.data(None).await else {
+                return Ok(None);
+            };
+            Ok(self.data(Some(primary)).await?.map(|theirs| {
+                // The GTIDs of unrelated MariaDB servers can be alike.
+                let epoch = own.lineage.changes().first();
+                epoch.is_some_and(|epoch| theirs.lineage.changes().contains(epoch))
+                    && theirs.gtids.has_all_of(&own.gtids)
+            }))
+        })
+    }
+
     fn test_write<'a>(
         &'a mut self,
         at: &'a Endpoint,
@@ -130,6 +148,21 @@ impl Tools {
             .concat();
         let datadir = places.first().map(|row| row.text("datadir").into());
         restart::try_process(process.zip(datadir)).await
+    }
+
+    /// The transactions of an instance. None if its answers make no sense.
+    async fn data(&self, other: Option<&Endpoint>) -> Result<Option<DataSet>, ConnectionError> {
+        let mut connections = inspect::connections_to(&self.settings, other);
+        let conn = connections.connector.open().await?;
+        let dialect = connections.watching.insert(conn).dialect;
+        let status = connections.status(On::Watching, dialect).await;
+        connections.log_out().await;
+        Ok(status?.ok().map(|status| {
+            let mut data = status.data();
+            // A replica may apply a commit that still waits at the primary.
+            data.gtids = data.gtids.with(&status.waiting);
+            data
+        }))
     }
 
     async fn releasing(&self) -> Result<Release<'_>, StoreError> {

@@ -163,6 +163,18 @@ async fn a_barrier_waits_for_as_many_replicas_as_the_primary_demands_now() {
     }
 }
 
+/// Its `min-replicas-to-write` is 0, as that of a primary which waits for no replica.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_redis_that_no_agent_has_promoted_confirms_nothing() {
+    let server = Server::start();
+    let barriers = tenure_redis::KIND.barriers.maker().unwrap()(toml::Table::new()).unwrap();
+    let all = [endpoint(&server)];
+    let why = "no agent has made this Redis the primary".to_owned();
+    let confirmed = barriers(&all[0]).confirm(&all).await;
+    assert_eq!(confirmed, Err(Unconfirmed::Refused(why)));
+}
+
 /// Redis takes a new replication id for its first replica.
 #[tokio::test]
 #[ignore = "needs redis-server"]

@@ -1,17 +1,16 @@
 //! Finds an instance for a connection.
 
 use std::future::poll_fn;
-use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_core::vouching::Discrepancy;
 use tenure_core::{Endpoint, InstanceRole};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::{AGAIN_AFTER, Proxy, Stage};
+use crate::driver::Unconfirmed;
 use crate::driver::net::ConnectionError;
-use crate::driver::{PrimaryId, Unconfirmed};
-use crate::proxy::output_commit::{BarrierState, OutputCommit};
 use crate::proxy::relay::{Downstream, Upstream};
 use crate::proxy::routes::Routes;
 
@@ -43,6 +42,28 @@ pub(super) enum Obstacle {
     Dropped(Endpoint),
     #[error("no instance responds")]
     Silence,
+    #[error("the agents have not said yet whether {0} has the service's data")]
+    Unasked(Endpoint),
+    #[error(
+        "{0} went away, and no agent has vouched since then that it has the service's data. Start the agent of that \
+         instance, and let this machine reach its port for pledges"
+    )]
+    Away(Endpoint),
+    #[error("{} is not served, because {}", .0, reason(*.1))]
+    Denied(Endpoint, Discrepancy),
+}
+
+fn reason(discrepancy: Discrepancy) -> &'static str {
+    match discrepancy {
+        Discrepancy::Exited => "its agent saw its process exit",
+        Discrepancy::OtherIdentity => "its agent says that it was restarted, or has other data",
+        Discrepancy::LacksWrites => {
+            "it lacks writes that a replica has. Its machine or its data may have been replaced"
+        }
+        Discrepancy::RefusesLogin => {
+            "it refuses the login that a replica accepts. Its machine or its data may have been replaced"
+        }
+    }
 }
 
 impl Proxy {
@@ -83,9 +104,9 @@ impl Proxy {
         loop {
             sleep(self.config.wait).await;
             let latest = self.output_commit.lock();
-            let is_lagging = latest.as_ref().is_some_and(|(primary, commit)| {
-                matches!(commit.error(), Unconfirmed::Lagging(_))
-                    && self.routes.borrow().kept.contains(primary)
+            let is_lagging = latest.as_ref().is_some_and(|latest| {
+                matches!(latest.commit.error(), Unconfirmed::Lagging(_))
+                    && !self.routes.borrow().drops(&latest.primary, true)
             });
             if !is_lagging {
                 return;
@@ -130,6 +151,8 @@ impl Proxy {
                 .as_ref()
                 .map(|durability| durability.driver.as_str());
             let connected = tokio::select! {
+                // Only this one knows why an instance that is dropped already is not served.
+                biased;
                 connected = self.connect_to(&target, driver, obstacle) => connected,
                 () = self.dropped(&target, driver.is_some()) => Err(Obstacle::Dropped(target.clone())),
             };
@@ -151,60 +174,19 @@ impl Proxy {
     ) -> Result<Upstream, Obstacle> {
         let output_commit = match driver {
             Some(driver) => Some(self.passed_output_commit(target, driver, obstacle).await?),
-            None => None,
+            None => self.require_voucher(target).map(|()| None)?,
         };
         let stream = self.dialer.connect(target, CONNECT_WITHIN).await;
-        let stream = stream.map_err(|why| Obstacle::Unreachable(target.clone(), why))?;
+        let stream = stream.map_err(|why| {
+            self.suspect();
+            Obstacle::Unreachable(target.clone(), why)
+        })?;
         let dialer = self.dialer.clone();
-        Ok(Upstream::new(target.clone(), stream, output_commit, dialer))
-    }
-
-    /// Waits until a recent barrier shows that the primary can confirm answers.
-    pub(super) async fn passed_output_commit(
-        &self,
-        target: &Endpoint,
-        driver: &str,
-        obstacle: &mut Option<Obstacle>,
-    ) -> Result<Arc<OutputCommit>, Obstacle> {
-        let barriers = self
-            .barriers
-            .get(driver)
-            .ok_or_else(|| Obstacle::NoDriver(driver.to_owned()))?;
-        let output_commit = {
-            let mut latest = self.output_commit.lock();
-            match &*latest {
-                Some((at, commit))
-                    if at == target
-                        && commit.condition().borrow().barriers != BarrierState::Ended =>
-                {
-                    commit.clone()
-                }
-                former => {
-                    let primary = former
-                        .as_ref()
-                        .map_or(0, |(_, commit)| commit.primary.0 + 1);
-                    let commit = Arc::new(OutputCommit::new(
-                        PrimaryId(primary),
-                        || barriers(target),
-                        self.routes.clone(),
-                        self.config.wait,
-                    ));
-                    *latest = Some((target.clone(), commit.clone()));
-                    commit
-                }
-            }
-        };
-        if output_commit.is_ready() {
-            return Ok(output_commit);
+        let upstream = Upstream::new(target.clone(), stream, output_commit, dialer);
+        // The instance may have gone away while the proxy was connecting.
+        if driver.is_none() {
+            self.require_voucher(target)?;
         }
-        let unconfirmed = || Obstacle::Unconfirmed(target.clone(), output_commit.error());
-        let mut passing = std::pin::pin!(output_commit.pass());
-        loop {
-            match timeout(AGAIN_AFTER, &mut passing).await {
-                Ok(Some(())) => return Ok(output_commit.clone()),
-                Ok(None) => return Err(unconfirmed()),
-                Err(_) => *obstacle = Some(unconfirmed()),
-            }
-        }
+        Ok(upstream)
     }
 }

@@ -50,8 +50,8 @@ impl Proxy {
             sleep(EVERY).await;
             // The test may fail before its barrier. Only failing barriers tell idle connections
             // that the proxy is cut off.
-            if let Some((_, commit)) = &*self.output_commit.lock() {
-                commit.ask();
+            if let Some(latest) = &*self.output_commit.lock() {
+                latest.commit.ask();
             }
             let result = self.test().await;
             self.note(result);
@@ -96,7 +96,7 @@ impl Proxy {
         let knocked = knock(target, Instant::now() + CONNECT_WITHIN).await;
         knocked.map_err(|why| Obstacle::Unreachable(target.clone(), why))?;
         let Some(driver) = driver else {
-            return Ok(());
+            return self.require_voucher(target);
         };
         let mut obstacle = None;
         let passed = timeout(

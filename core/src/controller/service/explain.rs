@@ -36,7 +36,11 @@ impl ServiceState {
     pub fn health(&self, view: &View<'_>) -> ServiceHealth {
         let mut found = self.of_primary(view);
         let since = self.observed.confirmed_since;
-        if since.is_some_and(|since| view.now.since(since) >= PROXIES_RECOVER_WITHIN) {
+        // Without its agent the primary may serve, while its proxies wait for a voucher.
+        let may_serve = found
+            .iter()
+            .any(|finding| matches!(finding.what, Problem::WritesUnknown { .. }));
+        if may_serve || since.is_some_and(|since| view.now.since(since) >= PROXIES_RECOVER_WITHIN) {
             found.extend(findings::of_proxies(view.ctx, view.cluster, view.name));
         }
         let lagging = view

@@ -47,6 +47,8 @@ fn a_lost_node_is_announced_after_a_quarter_of_its_time_away_unless_it_is_pinned
 fn failing_proxy() -> ProxyStatus {
     ProxyStatus {
         is_cut_off: false,
+        version: None,
+        is_outdated: false,
         service: service(),
         role: InstanceRole::Primary,
         listen: note("n2:6380"),

@@ -348,6 +348,8 @@ fn self_tests() -> tenure_core::SelfTests {
             .into(),
         proxies: vec![ProxyStatus {
             is_cut_off: true,
+            version: Some(Note::truncated("0.3.0")),
+            is_outdated: true,
             service,
             role: InstanceRole::Replica,
             listen: Note::truncated("/run/cache.sock"),

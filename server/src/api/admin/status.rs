@@ -218,14 +218,31 @@ impl HealthRounds {
             self.of_state(state, &mut findings, summaries)
         });
         (rest.header, rest.logs) = (Some(header), logs);
-        if view == View::NoQuorum {
-            rest.leader = 0;
+        match view {
+            View::Leader => rest.proxies = self.proxy_versions().await,
+            View::Follower => {}
+            View::NoQuorum => rest.leader = 0,
         }
         Ok(HealthReport {
             view,
             findings,
             rest,
         })
+    }
+
+    /// Empty if the controller does not answer. The health must not fail for want of these.
+    async fn proxy_versions(&self) -> Vec<v1::ProxyVersion> {
+        let asked = self
+            .control
+            .query(|controller, now, wall, state| controller.proxy_versions(now, wall, state));
+        let versions = asked.await.map_or_default(|(_, versions)| versions);
+        let wire = versions
+            .into_iter()
+            .map(|(version, nodes)| v1::ProxyVersion {
+                version: version.map(String::from),
+                nodes: nodes.iter().map(|node| node.0).collect(),
+            });
+        wire.collect()
     }
 
     /// Asks every server for its log. Only a leader's log is a measure for the others.

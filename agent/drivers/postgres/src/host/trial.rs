@@ -50,9 +50,9 @@ fn check_directory(directory: &Path) -> Result<(), StoreError> {
     let Err(why) = check_writable(directory) else {
         return Ok(());
     };
-    let advice = match why.kind() {
-        ErrorKind::ReadOnlyFilesystem => "Unless its disk is read-only, run `tenure adopt` as root",
-        _ => "Let that user write there, or run `tenure adopt` as root",
+    let advice = match why.kind() == ErrorKind::ReadOnlyFilesystem {
+        true => "Unless its disk is read-only, run `tenure adopt` as root",
+        false => "Let that user write there, or run `tenure adopt` as root",
     };
     Err(StoreError::Blocked(format!(
         "the agent could not start the server again after a fence, because it cannot write in {} as the database's \

@@ -14,9 +14,9 @@ use tenure_agent::driver::{
     SettingsError,
 };
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::{Endpoint, Epoch};
+use tenure_core::{Endpoint, Epoch, Position};
 
-use crate::connection::Connector;
+use crate::connection::{Connector, Depth, Session};
 use crate::facts::Layout;
 use crate::host::find_postmaster;
 use crate::run::probe::MessageWriter;
@@ -45,6 +45,11 @@ impl Tools {
     async fn read(&self, other: Option<&Endpoint>) -> Result<Inspected, ConnectionError> {
         let connector = self.connector.to(other.unwrap_or(&self.connector.endpoint));
         Ok(Inspected::read(&connector).await?)
+    }
+
+    async fn position(&self, at: &Endpoint) -> Result<Position, ConnectionError> {
+        let mut connection = self.connector.to(at).open(Session::Other).await?;
+        Ok(connection.snapshot(Depth::Usual).await?.wal.position())
     }
 
     /// None unless the server runs on this machine, and a unit of systemd can start it.
@@ -125,6 +130,18 @@ impl OperatorTools for Tools {
                 .ok_or_else(|| StoreError::Blocked(crate::read::NOT_LOCAL.to_owned()))?;
             let layout = Layout::of(server);
             layout.try_fence(&self.settings, &postmaster, stage).await
+        })
+    }
+
+    fn is_covered_by<'a>(
+        &'a self,
+        primary: &'a Endpoint,
+    ) -> DriverFuture<'a, Result<Option<bool>, ConnectionError>> {
+        Box::pin(async move {
+            let Ok(own) = self.position(&self.connector.endpoint).await else {
+                return Ok(None);
+            };
+            Ok(Some(self.position(primary).await?.covers(&own)))
         })
     }
 

@@ -3,6 +3,7 @@
 //! Redis itself waits for no replica, so each proxy must know the number. `min-replicas-to-write`
 //! cannot carry it: that is 0 during the pause of a promotion, and it is the first setting that an
 //! operator lowers in an outage. Replies would then pass while a failover still counts on replicas.
+//! A Redis that shows no number was never promoted, so a proxy serves nothing from it.
 
 /// The parameter that carries the number. Redis uses it only at a replica.
 pub(crate) const PARAMETER: &str = "replica-announce-ip";
@@ -15,15 +16,6 @@ pub(crate) fn shown(count: u32) -> String {
 
 /// The number in a value of [`PARAMETER`]. None if no agent has set that value.
 pub(crate) fn read(shown: &[u8]) -> Option<u32> {
-    number(shown.strip_prefix(PREFIX.as_bytes())?)
-}
-
-/// The number in force, from the values of [`PARAMETER`] and of `min-replicas-to-write`. The latter
-/// counts before an adoption, and until the agent has repaired the former.
-pub(crate) fn in_force(shown: &[u8], min_replicas: &[u8]) -> Option<u32> {
-    read(shown).or_else(|| number(min_replicas))
-}
-
-fn number(digits: &[u8]) -> Option<u32> {
+    let digits = shown.strip_prefix(PREFIX.as_bytes())?;
     str::from_utf8(digits).ok()?.parse().ok()
 }

@@ -279,7 +279,7 @@ impl Message {
         let run = Process::read(&answers.text(wait + 4).map_err(unusable)?).run;
         let min_replicas = answers.parameter(FENCE).map_err(unusable)?;
         let shown = answers.parameter(wait + 1).map_err(unusable)?;
-        let acks = acks::in_force(shown.as_bytes(), min_replicas.as_bytes());
+        let acks = acks::read(shown.as_bytes());
         if self
             .bound_to
             .as_mut()
@@ -301,7 +301,7 @@ impl Message {
             return Err(refused("the instance is fenced"));
         }
         answers.get(MESSAGE).map_err(unusable)?;
-        self.acks = acks.ok_or_else(|| refused("the instance does not say what a write needs"))?;
+        self.acks = acks.ok_or_else(|| refused("no agent has made this Redis the primary"))?;
         // `WAITAOF` counts the primary's own file first.
         let counts = answers.get(wait).map_err(unusable)?;
         let (&[Value::Int(have)] | &[Value::Int(1..), Value::Int(have)]) =
@@ -401,7 +401,7 @@ impl Quick {
             have = take_number(answers, b':')?;
         }
         let shown = strings(take_frame(answers)?).nth(1)?;
-        if fence == FENCED.as_bytes() || acks::in_force(shown, fence) != Some(self.acks) {
+        if fence == FENCED.as_bytes() || acks::read(shown) != Some(self.acks) {
             return None;
         }
         let mut role = take_frame(answers)?.strip_prefix(b"*3\r\n$6\r\nmaster\r\n")?;

@@ -19,8 +19,10 @@ use tenure_agent::driver::{
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::{Endpoint, Epoch};
 
+use crate::commands;
 use crate::connection::Connector;
 use crate::connection::connections::Connections;
+use crate::facts::history;
 use crate::facts::info::Process;
 use crate::facts::notes::Notes;
 use crate::read::config_file::Place;
@@ -93,6 +95,32 @@ impl OperatorTools for Tools {
             });
             let tried = tokio::time::timeout(TRIED_WITHIN, trying).await;
             tried.map_err(|_| StoreError::timed_out("reading its configuration", TRIED_WITHIN))?
+        })
+    }
+
+    fn is_covered_by<'a>(
+        &'a self,
+        primary: &'a Endpoint,
+    ) -> DriverFuture<'a, Result<Option<bool>, ConnectionError>> {
+        Box::pin(async move {
+            let read = async |at| {
+                let mut connector = Connector::new(&self.settings).to(at);
+                connector.within = inspect::WITHIN;
+                let query = commands::info("replication");
+                let answers = connector
+                    .open()
+                    .await?
+                    .query(&query, inspect::WITHIN)
+                    .await?;
+                Ok::<_, ConnectionError>(answers.replication(0).ok())
+            };
+            let Ok(Some(own)) = read(&self.settings.endpoint).await else {
+                return Ok(None);
+            };
+            Ok(read(primary).await?.map(|theirs| {
+                let compared = history::compare(&own.track, &theirs.track);
+                compared.is_some_and(|compared| compared.fork == own.track.offset)
+            }))
         })
     }
 

@@ -1,0 +1,287 @@
+//! Finds out whether each address of the routes still has the data that the log names, by the rule
+//! of `core/src/vouching.rs`.
+//!
+//! This runs beside the connections, and also for the replicas that could take over. So neither a
+//! new connection nor a failover waits for a question.
+//!
+//! An instance's own agent always has a question of the proxy open, and answers it as soon as it
+//! would no longer vouch. While that agent says nothing, the proxy watches the instance's port, and
+//! asks the agents of the replicas. An agent that it cannot ask vouches through the log, but only
+//! slowly.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use tenure_client::Client;
+use tenure_client::pledge::{HELD_FOR, PledgeSender, VouchRequest};
+use tenure_core::vouching::{Testimony, Trust};
+use tenure_core::{DataId, Endpoint, Epoch, ServiceName};
+use tokio::sync::{Notify, watch};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::claim::{Claim, Witness};
+use super::follow::News;
+use super::routes::Routes;
+use super::servers::Clients;
+use crate::driver::net::{ConnectionError, knock};
+
+/// The time for an agent's answer about its own instance, and for a knock at a port.
+const ANSWER_WITHIN: Duration = Duration::from_millis(500);
+/// The time for an answer for which an agent logs in at two instances.
+const COMPARED_WITHIN: Duration = Duration::from_millis(1_500);
+/// The pause before an agent that could not tell is asked again.
+const ASK_EVERY: Duration = Duration::from_millis(500);
+/// The pause between two knocks, and the shortest one after an instance has closed a connection.
+const KNOCK_EVERY: Duration = Duration::from_millis(100);
+const KNOCK_PAUSE_MIN: Duration = Duration::from_millis(5);
+
+/// Keeps the trust in the claims of one proxy's routes up to date.
+pub(super) struct Vouchers {
+    pub(super) cluster: String,
+    pub(super) service: ServiceName,
+    pub(super) routes: watch::Sender<Routes>,
+    pub(super) news: News,
+    pub(super) suspicion: Notify,
+}
+
+/// What the questions are about. An answer is void once one of these has changed.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Matter {
+    target: Endpoint,
+    data: Option<DataId>,
+    reported_in: Option<Epoch>,
+}
+
+impl Matter {
+    fn of((target, claim): (&Endpoint, &Claim)) -> Self {
+        Self {
+            target: target.clone(),
+            data: claim.own.data,
+            reported_in: claim.reported_in,
+        }
+    }
+
+    fn is_of(&self, claim: &Claim) -> bool {
+        self.data == claim.own.data && self.reported_in == claim.reported_in
+    }
+}
+
+impl Vouchers {
+    /// Runs until its future is dropped. Without a key it still watches the ports.
+    pub(super) async fn run(self: Arc<Self>, mut clients: Clients) {
+        loop {
+            let client = clients.borrow_and_update().clone();
+            let credentials = client.as_ref().and_then(Client::credentials).cloned();
+            let asker = Arc::new(PledgeSender::with_credentials(credentials));
+            tokio::select! {
+                Ok(()) = clients.changed() => {}
+                () = self.follow_claims(asker) => return,
+            }
+        }
+    }
+
+    async fn follow_claims(self: &Arc<Self>, asker: Arc<PledgeSender>) {
+        let (mut routes, mut tasks) = (self.routes.subscribe(), JoinSet::new());
+        let mut running = BTreeMap::<Matter, AbortHandle>::new();
+        loop {
+            let matters = {
+                let routes = routes.borrow_and_update();
+                // The saved claims come before any route, and may be outdated.
+                let claims = routes.claims.iter().filter(|_| !routes.kept.is_empty());
+                BTreeSet::from_iter(claims.map(Matter::of))
+            };
+            for (_, task) in running.extract_if(.., |matter, _| !matters.contains(matter)) {
+                task.abort();
+            }
+            while tasks.try_join_next().is_some() {}
+            for matter in matters {
+                running.entry(matter.clone()).or_insert_with(|| {
+                    let inquiry = Inquiry {
+                        vouchers: self.clone(),
+                        asker: asker.clone(),
+                        matter,
+                    };
+                    tasks.spawn(inquiry.run())
+                });
+            }
+            if routes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Notes that an instance has closed or refused a connection. If its process has ended, only a
+    /// knock before its restart shows that.
+    pub(super) fn suspect(&self) {
+        self.suspicion.notify_waiters();
+    }
+
+    /// Changes the trust in an address. Only a real change wakes the connections.
+    pub(super) fn update(&self, target: &Endpoint, change: impl FnOnce(&Claim) -> Trust) {
+        self.routes.send_if_modified(|routes| {
+            let Some(claim) = routes.claims.get_mut(target) else {
+                return false;
+            };
+            let trust = change(claim);
+            std::mem::replace(&mut claim.trust, trust) != trust
+        });
+    }
+}
+
+/// The questions about one address.
+struct Inquiry {
+    vouchers: Arc<Vouchers>,
+    asker: Arc<PledgeSender>,
+    matter: Matter,
+}
+
+impl Inquiry {
+    async fn run(self) {
+        let mut known = None;
+        loop {
+            let mut testimony = self.ask_own_agent(known).await;
+            if testimony == Testimony::Unknown {
+                testimony = tokio::select! {
+                    testimony = self.until_own_agent_tells() => testimony,
+                    never = self.without_own_agent() => match never {},
+                };
+            }
+            self.note(|trust| trust.after(testimony));
+            known = Some(testimony);
+        }
+    }
+
+    async fn until_own_agent_tells(&self) -> Testimony {
+        loop {
+            sleep(ASK_EVERY).await;
+            let testimony = self.ask_own_agent(None).await;
+            if testimony != Testimony::Unknown {
+                return testimony;
+            }
+        }
+    }
+
+    /// Asks only while the port is open, so that no answer is older than the latest absence.
+    async fn without_own_agent(&self) -> std::convert::Infallible {
+        loop {
+            while self.is_away().await {
+                self.note(Trust::after_absence);
+                sleep(KNOCK_EVERY).await;
+            }
+            tokio::select! {
+                () = self.until_away() => self.note(Trust::after_absence),
+                never = self.keep_asking_others() => match never {},
+            }
+        }
+    }
+
+    async fn until_away(&self) {
+        loop {
+            let suspicion = self.vouchers.suspicion.notified();
+            if self.is_away().await {
+                return;
+            }
+            sleep(KNOCK_PAUSE_MIN).await;
+            let _due_anyway = timeout(KNOCK_EVERY, suspicion).await;
+        }
+    }
+
+    /// One lost packet is no absence, and neither is a shortage on this machine.
+    async fn is_away(&self) -> bool {
+        for _ in 0..2 {
+            match knock(&self.matter.target, Instant::now() + ANSWER_WITHIN).await {
+                Ok(()) | Err(ConnectionError::Denied(_)) => return false,
+                Err(ConnectionError::Timeout(_)) => {}
+                Err(_) => return true,
+            }
+        }
+        true
+    }
+
+    async fn keep_asking_others(&self) -> std::convert::Infallible {
+        let mut reported_since = None;
+        loop {
+            let mut testimony = self.ask_replicas().await;
+            if testimony == Testimony::Unknown && self.log_vouches(&mut reported_since) {
+                testimony = Testimony::Vouches;
+            }
+            self.note(|trust| trust.after(testimony));
+            sleep(ASK_EVERY).await;
+        }
+    }
+
+    /// Whether a current log has called a doubted instance healthy for so long that its agent must
+    /// have said so after the doubt began. That is the only word of an agent that is too old to be
+    /// asked, or behind a firewall.
+    fn log_vouches(&self, since: &mut Option<Instant>) -> bool {
+        let (claim, news) = (self.claim(), &self.vouchers.news);
+        let is_doubted = matches!(claim.trust, Trust::Away | Trust::Denied(_));
+        let within = claim.revoked_within;
+        let Some(within) = within.filter(|_| is_doubted && !news.are_stale()) else {
+            *since = None;
+            return false;
+        };
+        let lasted = since.get_or_insert_with(Instant::now).elapsed();
+        lasted.saturating_sub(news.age()) >= Duration::from_millis(within.0)
+    }
+
+    async fn ask_own_agent(&self, known: Option<Testimony>) -> Testimony {
+        let within = ANSWER_WITHIN + known.map_or_default(|_| HELD_FOR);
+        self.ask(&self.claim().own, None, known, within).await
+    }
+
+    /// One voucher is enough, because a replica may have a write that the primary never had.
+    async fn ask_replicas(&self) -> Testimony {
+        let (claim, primary) = (self.claim(), Some(&self.matter.target));
+        let ask = |replica| self.ask(replica, primary, None, COMPARED_WITHIN);
+        let mut answers = FuturesUnordered::from_iter(claim.replicas.iter().map(ask));
+        let mut result = Testimony::Unknown;
+        while let Some(testimony) = answers.next().await {
+            match testimony {
+                Testimony::Vouches => return testimony,
+                Testimony::Denies(_) => result = testimony,
+                Testimony::Unknown => {}
+            }
+        }
+        result
+    }
+
+    async fn ask(
+        &self,
+        witness: &Witness,
+        primary: Option<&Endpoint>,
+        known: Option<Testimony>,
+        within: Duration,
+    ) -> Testimony {
+        let Some(agent) = &witness.agent else {
+            return Testimony::Unknown;
+        };
+        let request = VouchRequest {
+            service: self.vouchers.service.clone(),
+            data: witness.data,
+            primary: primary.cloned(),
+            known,
+        };
+        let cluster = &self.vouchers.cluster;
+        self.asker.vouch(cluster, agent, request, within).await
+    }
+
+    fn claim(&self) -> Claim {
+        let routes = self.vouchers.routes.borrow();
+        let claim = routes.claims.get(&self.matter.target);
+        claim.cloned().unwrap_or_default()
+    }
+
+    fn note(&self, change: impl FnOnce(Trust) -> Trust) {
+        let matter = &self.matter;
+        self.vouchers
+            .update(&matter.target, |claim| match matter.is_of(claim) {
+                true => change(claim.trust),
+                false => claim.trust,
+            });
+    }
+}

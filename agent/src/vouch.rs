@@ -1,0 +1,109 @@
+//! Tells proxies whether an instance has the data that the log names. `core/src/vouching.rs` has
+//! the rule.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_client::pledge::{HELD_FOR, VouchRequest, Voucher};
+use tenure_client::runner::SharedState;
+use tenure_core::vouching::{Discrepancy, Testimony};
+use tenure_core::{Endpoint, ServiceName};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{sleep, timeout};
+
+use crate::driver::OperatorTools;
+use crate::driver::net::{ConnectionError, Denial};
+
+/// How many questions about the primary may wait. Further proxies have to ask again.
+const WAITING_MAX: usize = 1_024;
+/// The pause between two logins at the primary, however many proxies ask.
+const COMPARE_EVERY: Duration = Duration::from_millis(100);
+
+/// A question about the instance at an address.
+type Question = (Endpoint, oneshot::Sender<Testimony>);
+
+/// The way to the task that compares the node's instance of one service with its primary.
+pub(crate) struct Comparer(mpsc::Sender<Question>);
+
+/// The questions that wait for that task.
+pub(crate) struct Comparisons(mpsc::Receiver<Question>);
+
+pub(crate) fn comparisons() -> (Comparer, Comparisons) {
+    let (ask, asked) = mpsc::channel(WAITING_MAX);
+    (Comparer(ask), Comparisons(asked))
+}
+
+impl Comparer {
+    async fn ask(&self, primary: Endpoint) -> Option<Testimony> {
+        let (answer, answered) = oneshot::channel();
+        self.0.try_send((primary, answer)).ok()?;
+        answered.await.ok()
+    }
+}
+
+impl Comparisons {
+    /// Answers the questions about addresses that the log has for the service. The proxy process is
+    /// not trusted, and must not make the agent send its password elsewhere.
+    pub(crate) async fn answer(
+        mut self,
+        tools: &dyn OperatorTools,
+        is_instance: impl Fn(&Endpoint) -> bool,
+    ) {
+        let mut waiting = Vec::new();
+        while self.0.recv_many(&mut waiting, WAITING_MAX).await > 0 {
+            let mut found = BTreeMap::new();
+            for (primary, answer) in waiting.drain(..) {
+                if is_instance(&primary) && !found.contains_key(&primary) {
+                    found.insert(primary.clone(), compare(tools, &primary).await);
+                }
+                let testimony = found.get(&primary).copied();
+                let _proxy_has_gone = answer.send(testimony.unwrap_or(Testimony::Unknown));
+            }
+            sleep(COMPARE_EVERY).await;
+        }
+    }
+}
+
+async fn compare(tools: &dyn OperatorTools, primary: &Endpoint) -> Testimony {
+    match tools.is_covered_by(primary).await {
+        Ok(Some(true)) => Testimony::Vouches,
+        Ok(Some(false)) => Testimony::Denies(Discrepancy::LacksWrites),
+        Err(ConnectionError::Denied(Denial::Login(_))) => {
+            Testimony::Denies(Discrepancy::RefusesLogin)
+        }
+        Ok(None) | Err(_) => Testimony::Unknown,
+    }
+}
+
+struct Witness {
+    shared: Arc<SharedState>,
+    comparers: BTreeMap<ServiceName, Comparer>,
+}
+
+/// Answers from what the agent has seen, and from the comparisons of the services that have them.
+pub(crate) fn voucher(
+    shared: Arc<SharedState>,
+    comparers: BTreeMap<ServiceName, Comparer>,
+) -> Voucher {
+    let witness = Arc::new(Witness { shared, comparers });
+    Box::new(move |request| {
+        let witness = witness.clone();
+        Box::pin(async move { witness.testify(request).await.unwrap_or(Testimony::Unknown) })
+    })
+}
+
+impl Witness {
+    async fn testify(&self, request: VouchRequest) -> Option<Testimony> {
+        let mut seen = self.shared.lock().sightings(&request.service)?;
+        if let Some(primary) = request.primary {
+            let found = self.comparers.get(&request.service)?.ask(primary).await?;
+            return Some(seen.borrow().of_primary(request.data?, found));
+        }
+        // So the proxy hears of an exit at once, before another process can have the address.
+        let news = seen.wait_for(|seen| Some(seen.of_own(request.data)) != request.known);
+        drop(timeout(HELD_FOR, news).await);
+        let latest = *seen.borrow();
+        Some(latest.of_own(request.data))
+    }
+}
