@@ -121,17 +121,17 @@ impl Units {
         Ok(self.drop_in("tenure-agent.service", service, &text)? || is_new)
     }
 
-    /// Makes the agent stop before the unit of a database, so that it can still hand the primary
+    /// Makes the agent stop before the units of a database, so that it can still hand the primary
     /// over. Returns whether anything has changed.
     pub fn stop_agent_before(
         self,
         service: &ServiceName,
-        unit: &str,
+        units: &[String],
     ) -> Result<bool, CommandError> {
         self.drop_in(
             "tenure-order.target",
             service,
-            &format!("[Unit]\nAfter={unit}\n"),
+            &format!("[Unit]\nAfter={}\n", units.join(" ")),
         )
     }
 

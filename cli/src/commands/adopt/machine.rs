@@ -9,6 +9,7 @@ use crate::{
     exit::CommandError,
     units::{Units, own_file},
 };
+use std::collections::BTreeSet;
 use std::net::{SocketAddr, TcpListener};
 use tenure_agent::Launch;
 use tenure_agent::driver::{
@@ -168,14 +169,6 @@ async fn set_up(
     file: &mut AgentFile,
     setup: &mut Setup<'_>,
 ) -> Result<Result<(), StoreError>, CommandError> {
-    let unit = find::process_at(store.address).and_then(|process| process.unit);
-    if let Some((units, unit)) = setup.units.zip(unit)
-        && units.stop_agent_before(&store.service, &unit)?
-    {
-        setup
-            .report
-            .changed(format!("Made the agent stop before {unit} at a shutdown."));
-    }
     let prepared = match store.tools.prepare(&WriteAccess::for_operator()).await {
         Ok(prepared) => prepared,
         Err(why) => {
@@ -193,6 +186,16 @@ async fn set_up(
     let Some(units) = setup.units else {
         return Ok(Ok(()));
     };
+    // A server that Patroni has started moves to the helper's unit with its first restart.
+    let present = find::process_at(store.address).and_then(|process| process.unit);
+    let later = prepared.helper.as_ref().map(|helper| helper.unit.clone());
+    let of_server = Vec::from_iter(BTreeSet::from_iter(present.into_iter().chain(later)));
+    if !of_server.is_empty() && units.stop_agent_before(&store.service, &of_server)? {
+        let unit = of_server.join(" and ");
+        setup
+            .report
+            .changed(format!("Made the agent stop before {unit} at a shutdown."));
+    }
     if let Some((reads, owns)) = prepared.reads.map(|file| file.path).zip(prepared.owns)
         && units.grant_files(&store.service, &reads, &owns)?
     {
