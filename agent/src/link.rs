@@ -84,8 +84,8 @@ impl Link for Servers {
                 facts.needs_agent = configured.needs_agent;
                 facts.is_database = configured.is_database;
             }
-            // With thousands of instances, this would swell each heartbeat. But a proxy follows only
-            // its own service, and needs the address to ask who has the data.
+            // With thousands of instances, this would swell each heartbeat. But a proxy follows
+            // only its own service, and needs the address to ask who has the data.
             if at == 0 || facts.is_database || facts.needs_agent {
                 facts.agent = Some(AgentFacts {
                     version: Note::truncated(env!("CARGO_PKG_VERSION")),

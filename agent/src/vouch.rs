@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tenure_client::pledge::{HELD_FOR, VouchRequest, Voucher};
 use tenure_client::runner::SharedState;
-use tenure_core::vouching::{Discrepancy, Testimony};
+use tenure_core::vouching::{DataEvidence, Discrepancy};
 use tenure_core::{Endpoint, ServiceName};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
@@ -21,7 +21,7 @@ const WAITING_MAX: usize = 1_024;
 const COMPARE_EVERY: Duration = Duration::from_millis(100);
 
 /// A question about the instance at an address.
-type Question = (Endpoint, oneshot::Sender<Testimony>);
+type Question = (Endpoint, oneshot::Sender<DataEvidence>);
 
 /// The way to the task that compares the node's instance of one service with its primary.
 pub(crate) struct Comparer(mpsc::Sender<Question>);
@@ -35,7 +35,7 @@ pub(crate) fn comparisons() -> (Comparer, Comparisons) {
 }
 
 impl Comparer {
-    async fn ask(&self, primary: Endpoint) -> Option<Testimony> {
+    async fn ask(&self, primary: Endpoint) -> Option<DataEvidence> {
         let (answer, answered) = oneshot::channel();
         self.0.try_send((primary, answer)).ok()?;
         answered.await.ok()
@@ -57,22 +57,23 @@ impl Comparisons {
                 if is_instance(&primary) && !found.contains_key(&primary) {
                     found.insert(primary.clone(), compare(tools, &primary).await);
                 }
-                let testimony = found.get(&primary).copied();
-                let _proxy_has_gone = answer.send(testimony.unwrap_or(Testimony::Unknown));
+                let evidence = found.get(&primary).copied();
+                let _proxy_has_gone = answer.send(evidence.unwrap_or(DataEvidence::Unknown));
             }
             sleep(COMPARE_EVERY).await;
         }
     }
 }
 
-async fn compare(tools: &dyn OperatorTools, primary: &Endpoint) -> Testimony {
+async fn compare(tools: &dyn OperatorTools, primary: &Endpoint) -> DataEvidence {
     match tools.is_covered_by(primary).await {
-        Ok(Some(true)) => Testimony::Vouches,
-        Ok(Some(false)) => Testimony::Denies(Discrepancy::LacksWrites),
-        Err(ConnectionError::Denied(Denial::Login(_))) => {
-            Testimony::Denies(Discrepancy::RefusesLogin)
+        Ok(Some(true)) => DataEvidence::Vouches,
+        Ok(Some(false)) => DataEvidence::Denies(Discrepancy::LacksWrites),
+        // So does a store that is starting, or that does not know this host.
+        Err(ConnectionError::Denied(Denial::Login(_)) | ConnectionError::Server { .. }) => {
+            DataEvidence::Denies(Discrepancy::RefusesLogin)
         }
-        Ok(None) | Err(_) => Testimony::Unknown,
+        Ok(None) | Err(_) => DataEvidence::Unknown,
     }
 }
 
@@ -89,12 +90,17 @@ pub(crate) fn voucher(
     let witness = Arc::new(Witness { shared, comparers });
     Box::new(move |request| {
         let witness = witness.clone();
-        Box::pin(async move { witness.testify(request).await.unwrap_or(Testimony::Unknown) })
+        Box::pin(async move {
+            witness
+                .testify(request)
+                .await
+                .unwrap_or(DataEvidence::Unknown)
+        })
     })
 }
 
 impl Witness {
-    async fn testify(&self, request: VouchRequest) -> Option<Testimony> {
+    async fn testify(&self, request: VouchRequest) -> Option<DataEvidence> {
         let mut seen = self.shared.lock().sightings(&request.service)?;
         if let Some(primary) = request.primary {
             let found = self.comparers.get(&request.service)?.ask(primary).await?;

@@ -269,8 +269,8 @@ impl Pledge for PledgeHandler {
     ) -> Result<Response<v1::VouchResponse>, Status> {
         let request = request.into_inner();
         self.callee_in(&request.cluster)?;
-        let testimony = v1::Testimony::from(self.voucher.answer(request).await?).into();
-        Ok(Response::new(v1::VouchResponse { testimony }))
+        let evidence = v1::DataEvidence::from(self.voucher.answer(request).await?).into();
+        Ok(Response::new(v1::VouchResponse { evidence }))
     }
 
     async fn ask(

@@ -2,8 +2,8 @@
 
 use crate::recovery::Signature;
 use crate::{
-    DataBounds, DataId, Epoch, HistoryId, Loss, Member, MembershipRecord, Millis, Mode, NodeId,
-    Note, Position, Revision, ServiceName,
+    DataBound, DataBounds, DataId, Epoch, HistoryId, Loss, Member, MembershipRecord, Millis, Mode,
+    NodeId, Note, Position, Revision, ServiceName,
 };
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -207,13 +207,33 @@ impl Assignment {
     #[must_use]
     pub fn with(&self, members: Membership) -> Self {
         Self {
-            bounds: DataBounds::after(self, &members),
+            bounds: self.bounds_after(&members),
             in_sync: members.in_sync,
             syncing: members.syncing,
             identities: members.identities,
             acks: members.acks,
             ..self.clone()
         }
+    }
+
+    /// The bounds that still hold once the members have become `next`.
+    ///
+    /// A member receives writes, so it has no bound. That of a former machine stays until the
+    /// node's new machine is in sync, and covers the new one too if that leaves before.
+    fn bounds_after(&self, next: &Membership) -> DataBounds {
+        let kept = next.bounds.0.iter().filter_map(|(node, bound)| {
+            let bound = match (next.contains(*node), bound.is_on_former_machine) {
+                (true, false) => return None,
+                (true, true) if next.in_sync.contains(node) => return None,
+                (false, true) if self.is_member(*node) => DataBound {
+                    is_on_former_machine: true,
+                    ..DataBound::default()
+                },
+                (true, true) | (false, _) => bound.clone(),
+            };
+            Some((*node, bound))
+        });
+        DataBounds(kept.collect())
     }
 
     /// Whether a node is the primary, or may acknowledge its writes.

@@ -4,7 +4,7 @@
 //! restart. So nobody goes on from a survivor while such a copy is away, unless the survivor covers
 //! its bound. A copy without a bound may have anything.
 
-use crate::{Assignment, HistoryId, Membership, NodeId, Position, TestWrite};
+use crate::{HistoryId, NodeId, Position, TestWrite};
 use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
 use std::collections::BTreeMap;
 
@@ -55,26 +55,6 @@ impl DataBounds {
     pub(crate) fn is_known(&self, node: NodeId) -> bool {
         let bound = self.0.get(&node);
         bound.is_some_and(|bound| bound.position != Position::Unknown)
-    }
-
-    /// The bounds that still hold once the members of `now` have become `next`.
-    ///
-    /// A member receives writes, so it has no bound. That of a former machine stays until the
-    /// node's new machine is in sync, and covers the new one too if that leaves before.
-    pub(crate) fn after(now: &Assignment, next: &Membership) -> Self {
-        let kept = next.bounds.0.iter().filter_map(|(node, bound)| {
-            let bound = match (next.contains(*node), bound.is_on_former_machine) {
-                (true, false) => return None,
-                (true, true) if next.in_sync.contains(node) => return None,
-                (false, true) if now.is_member(*node) => DataBound {
-                    is_on_former_machine: true,
-                    ..DataBound::default()
-                },
-                (true, true) | (false, _) => bound.clone(),
-            };
-            Some((*node, bound))
-        });
-        Self(kept.collect())
     }
 }
 

@@ -347,7 +347,12 @@ fn awaited(blocker: &Blocker) -> Vec<&NodeName> {
     } = blocker
     {
         missing.iter().map(|missing| &missing.node).collect()
-    } else if let Blocker::MayHaveMore { awaited, .. } = blocker {
+    } else if let Blocker::MayHaveMore { awaited, .. }
+    | Blocker::NotProven {
+        gap: ProofGap::CopyAway { nodes: awaited, .. },
+        ..
+    } = blocker
+    {
         awaited.iter().collect()
     } else {
         Vec::new()

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// What an agent says of an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Testimony {
+pub enum DataEvidence {
     /// The agent cannot tell, or does not answer.
     Unknown,
     /// The instance has the data that the log names.
@@ -60,26 +60,30 @@ impl Sighting {
     /// What the agent says of this instance. `named` is None for a replica that is no member, of
     /// which the log knows only that it follows.
     #[must_use]
-    pub fn of_own(self, named: Option<DataId>) -> Testimony {
+    pub fn of_own(self, named: Option<DataId>) -> DataEvidence {
         match (self.presence, named) {
-            (Presence::Exited, _) => Testimony::Denies(Discrepancy::Exited),
-            (Presence::Running, Some(_)) if self.data == named => Testimony::Vouches,
-            (Presence::Running, Some(_)) => Testimony::Denies(Discrepancy::OtherIdentity),
-            (Presence::Running, None) if self.is_linked() && self.serves => Testimony::Vouches,
-            (Presence::Running, None) | (Presence::Unknown, _) => Testimony::Unknown,
+            (Presence::Exited, _) => DataEvidence::Denies(Discrepancy::Exited),
+            (Presence::Running, Some(_)) if self.data != named => {
+                DataEvidence::Denies(Discrepancy::OtherIdentity)
+            }
+            // Until a new process has answered, the agent still has the identity of the old one.
+            (Presence::Running, _) if self.role == Observed::Nothing => DataEvidence::Unknown,
+            (Presence::Running, Some(_)) => DataEvidence::Vouches,
+            (Presence::Running, None) if self.is_linked() && self.serves => DataEvidence::Vouches,
+            (Presence::Running, None) | (Presence::Unknown, _) => DataEvidence::Unknown,
         }
     }
 
     /// What the agent says of the primary, in which it has `found` all of this instance's data, or
     /// not. `named` is the identity that the log has for this instance.
     #[must_use]
-    pub fn of_primary(self, named: DataId, found: Testimony) -> Testimony {
+    pub fn of_primary(self, named: DataId, found: DataEvidence) -> DataEvidence {
         match found {
             // A replica that is empty too would vouch for anything.
-            _ if self.of_own(Some(named)) != Testimony::Vouches => Testimony::Unknown,
+            _ if self.of_own(Some(named)) != DataEvidence::Vouches => DataEvidence::Unknown,
             // An errant write or a wrong password here must not stop a primary that replicates.
-            Testimony::Denies(_) if self.is_linked() => Testimony::Unknown,
-            Testimony::Unknown | Testimony::Vouches | Testimony::Denies(_) => found,
+            DataEvidence::Denies(_) if self.is_linked() => DataEvidence::Unknown,
+            DataEvidence::Unknown | DataEvidence::Vouches | DataEvidence::Denies(_) => found,
         }
     }
 
@@ -107,11 +111,11 @@ impl Trust {
     /// The trust after the agents were asked. They must have been asked after the address was last
     /// seen to be silent.
     #[must_use]
-    pub fn after(self, testimony: Testimony) -> Self {
-        match (self, testimony) {
-            (_, Testimony::Vouches) | (Self::Unasked, Testimony::Unknown) => Self::Served,
-            (_, Testimony::Denies(discrepancy)) => Self::Denied(discrepancy),
-            (Self::Served | Self::Away | Self::Denied(_), Testimony::Unknown) => self,
+    pub fn after(self, evidence: DataEvidence) -> Self {
+        match (self, evidence) {
+            (_, DataEvidence::Vouches) | (Self::Unasked, DataEvidence::Unknown) => Self::Served,
+            (_, DataEvidence::Denies(discrepancy)) => Self::Denied(discrepancy),
+            (Self::Served | Self::Away | Self::Denied(_), DataEvidence::Unknown) => self,
         }
     }
 
@@ -136,8 +140,8 @@ impl Trust {
 
 #[cfg(test)]
 mod tests {
+    use super::DataEvidence::{Denies, Unknown, Vouches};
     use super::Discrepancy::{Exited, LacksWrites, OtherIdentity};
-    use super::Testimony::{Denies, Unknown, Vouches};
     use super::*;
 
     const NAMED: DataId = DataId(7);
@@ -163,6 +167,11 @@ mod tests {
             let own = replica(presence, data, true);
             assert_eq!(own.of_own(Some(NAMED)), said, "{own:?}");
         }
+        let starting = Sighting {
+            role: Observed::Nothing,
+            ..replica(Presence::Running, Some(7), false)
+        };
+        assert_eq!(starting.of_own(Some(NAMED)), Unknown);
         let reader = |linked| replica(Presence::Running, Some(8), linked).of_own(None);
         assert_eq!([reader(true), reader(false)], [Vouches, Unknown]);
     }

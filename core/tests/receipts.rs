@@ -4,7 +4,7 @@ use crate::fixture::*;
 use crate::promotions::{nodes, now, policy_of, said, strict, with};
 use tenure_core::limits::RECEIPTS_PER_SERVICE_MAX;
 use tenure_core::{
-    Command, Completeness, Epoch, Millis, Mode, NodeId, Note, Policy, PrimaryPolicy, Problem,
+    Command, Completeness, Epoch, Millis, Mode, NodeId, Note, Policy, PrimaryPolicy,
     RejectCode, Rejoin, Returned, Revision,
 };
 
@@ -144,7 +144,7 @@ fn the_lease_limit_covers_every_lease_since_the_promotion() {
 }
 
 #[test]
-fn data_that_any_instance_sets_aside_are_a_finding_until_a_review() {
+fn data_that_any_instance_sets_aside_need_a_review() {
     let returned = Returned {
         epoch: Epoch(2),
         rejoin: Rejoin::NotCompared,
@@ -164,8 +164,8 @@ fn data_that_any_instance_sets_aside_are_a_finding_until_a_review() {
         world.must(Command::RaiseFeatureLevel { from: 1, to: 2 });
         assert!(acknowledge(&mut world));
         let warns = |world: &World| {
-            let mut findings = world.state.findings().into_iter();
-            findings.any(|finding| matches!(finding.what, Problem::DataSetAside { .. }))
+            let receipt = world.state.receipt(&service("sql"), Epoch(2));
+            receipt.is_some_and(|receipt| receipt.amended)
         };
         world.must(command.clone());
         assert!(warns(&world), "{command:?}");

@@ -213,7 +213,7 @@ tenure invite node db-1 --replace --services redis-server
 tenure join TOKEN --address 10.0.0.4
 tenure agent > agent.log 2>&1 &
 # On machine 1
-until_said NOREPLICAS redis-cli -h 10.0.0.1 SET late 1
+until_said 'NOREPLICAS\\|READONLY' redis-cli -h 10.0.0.1 SET late 1
 until_said 'replaced this machine' cat agent.log
 until_said 'primary-not-fenced\\|epoch 2' sh -c 'tenure status; tenure primary'
 tenure primary || tenure failover --fenced

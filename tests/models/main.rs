@@ -2,8 +2,9 @@
 //! visits every state that they can reach within small bounds.
 //!
 //! [`members`] checks P2 to P6 without clocks, [`leases`] checks P1, [`recovery`] the rules R2 to
-//! R7, [`first`] the start of a service, and [`addresses`] what a proxy serves. All call the product
-//! for its decisions, and have their own steps for the stores, the messages and the leader's memory.
+//! R7, [`first`] the start of a service, and [`addresses`] what a proxy serves. All call the
+//! product for its decisions, and have their own steps for the stores, the messages and the
+//! leader's memory.
 //!
 //! ```text
 //! cargo test --test models small -- --nocapture        # the small bounds

@@ -3,7 +3,7 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown, symlink};
 
-use tenure_core::Severity;
+use tenure_core::{Millis, Severity};
 use testkit::postgres::config::{SERVICE, create_owners_directory};
 use testkit::store::Store as _;
 
@@ -55,6 +55,10 @@ async fn a_helper_that_fails_is_named_and_leaves_no_second_primary() {
     deployment.named("cannot be relied on").await;
     deployment.named("no-helper does not respond").await;
 
+    // Without the helper the server cannot start again, so the switchover ends as a failover.
+    deployment
+        .policy(|policy| policy.switchover_ms = Millis(2_000))
+        .await;
     deployment.switchover_when_possible(Some(2)).await;
     assert!(!deployment.stores[&1].is_up().await);
     deployment.restart_agents(&[1]).await;

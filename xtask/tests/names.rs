@@ -86,6 +86,7 @@ fn no_file_uses_a_retired_word() {
         "xtask/tests/names.rs",
         "xtask/tests/messages.rs",
         "server/web/ui/vendor/",
+        "tests/released/0.3.0/json/",
     ];
     let mut complaints = Vec::new();
     for file in source::files(&root()).expect("the sources") {

@@ -76,8 +76,8 @@ enum Next {
 /// What a connection must obey until the routes, the output commit or the stage change.
 #[derive(Clone, Copy)]
 struct Orders {
-    /// Whether the instance has lost its role, its health or its data, or the connection lacks the barriers
-    /// that it needs now.
+    /// Whether the instance has lost its role, its health or its data, or the connection lacks the
+    /// barriers that it needs now.
     is_dropped: bool,
     condition: Condition,
     stage: Stage,

@@ -17,7 +17,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tenure_client::Client;
 use tenure_client::pledge::{HELD_FOR, PledgeSender, VouchRequest};
-use tenure_core::vouching::{Testimony, Trust};
+use tenure_core::vouching::{DataEvidence, Trust};
 use tenure_core::{DataId, Endpoint, Epoch, ServiceName};
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -29,11 +29,14 @@ use super::routes::Routes;
 use super::servers::Clients;
 use crate::driver::net::{ConnectionError, knock};
 
-/// The time for an agent's answer about its own instance, and for a knock at a port.
-const ANSWER_WITHIN: Duration = Duration::from_millis(500);
-/// The time for an answer for which an agent logs in at two instances.
-const COMPARED_WITHIN: Duration = Duration::from_millis(1_500);
-/// The pause before an agent that could not tell is asked again.
+/// The time for a knock at a port.
+const KNOCK_WITHIN: Duration = Duration::from_millis(500);
+/// The time for an agent's answer about its own instance.
+const ANSWER_WITHIN: Duration = HELD_FOR.saturating_mul(2);
+/// The time for an answer for which an agent logs in at two instances, perhaps after it has done so
+/// for another proxy. If this ends too soon, the proxy serves what that agent was about to deny.
+const COMPARED_WITHIN: Duration = Duration::from_secs(4);
+/// How often an agent that cannot tell is asked again.
 const ASK_EVERY: Duration = Duration::from_millis(500);
 /// The pause between two knocks, and the shortest one after an instance has closed a connection.
 const KNOCK_EVERY: Duration = Duration::from_millis(100);
@@ -143,25 +146,26 @@ impl Inquiry {
     async fn run(self) {
         let mut known = None;
         loop {
-            let mut testimony = self.ask_own_agent(known).await;
-            if testimony == Testimony::Unknown {
-                testimony = tokio::select! {
-                    testimony = self.until_own_agent_tells() => testimony,
+            let mut evidence = self.ask_own_agent(known).await;
+            if evidence == DataEvidence::Unknown {
+                evidence = tokio::select! {
+                    evidence = self.until_own_agent_tells() => evidence,
                     never = self.without_own_agent() => match never {},
                 };
             }
-            self.note(|trust| trust.after(testimony));
-            known = Some(testimony);
+            self.note(|trust| trust.after(evidence));
+            known = Some(evidence);
         }
     }
 
-    async fn until_own_agent_tells(&self) -> Testimony {
+    async fn until_own_agent_tells(&self) -> DataEvidence {
         loop {
-            sleep(ASK_EVERY).await;
-            let testimony = self.ask_own_agent(None).await;
-            if testimony != Testimony::Unknown {
-                return testimony;
+            let pause = sleep(ASK_EVERY);
+            let evidence = self.ask_own_agent(Some(DataEvidence::Unknown)).await;
+            if evidence != DataEvidence::Unknown {
+                return evidence;
             }
+            pause.await;
         }
     }
 
@@ -193,7 +197,7 @@ impl Inquiry {
     /// One lost packet is no absence, and neither is a shortage on this machine.
     async fn is_away(&self) -> bool {
         for _ in 0..2 {
-            match knock(&self.matter.target, Instant::now() + ANSWER_WITHIN).await {
+            match knock(&self.matter.target, Instant::now() + KNOCK_WITHIN).await {
                 Ok(()) | Err(ConnectionError::Denied(_)) => return false,
                 Err(ConnectionError::Timeout(_)) => {}
                 Err(_) => return true,
@@ -205,11 +209,11 @@ impl Inquiry {
     async fn keep_asking_others(&self) -> std::convert::Infallible {
         let mut reported_since = None;
         loop {
-            let mut testimony = self.ask_replicas().await;
-            if testimony == Testimony::Unknown && self.log_vouches(&mut reported_since) {
-                testimony = Testimony::Vouches;
+            let mut evidence = self.ask_replicas().await;
+            if evidence == DataEvidence::Unknown && self.log_vouches(&mut reported_since) {
+                evidence = DataEvidence::Vouches;
             }
-            self.note(|trust| trust.after(testimony));
+            self.note(|trust| trust.after(evidence));
             sleep(ASK_EVERY).await;
         }
     }
@@ -229,22 +233,22 @@ impl Inquiry {
         lasted.saturating_sub(news.age()) >= Duration::from_millis(within.0)
     }
 
-    async fn ask_own_agent(&self, known: Option<Testimony>) -> Testimony {
-        let within = ANSWER_WITHIN + known.map_or_default(|_| HELD_FOR);
-        self.ask(&self.claim().own, None, known, within).await
+    async fn ask_own_agent(&self, known: Option<DataEvidence>) -> DataEvidence {
+        let own = self.claim().own;
+        self.ask(&own, None, known, ANSWER_WITHIN).await
     }
 
     /// One voucher is enough, because a replica may have a write that the primary never had.
-    async fn ask_replicas(&self) -> Testimony {
+    async fn ask_replicas(&self) -> DataEvidence {
         let (claim, primary) = (self.claim(), Some(&self.matter.target));
         let ask = |replica| self.ask(replica, primary, None, COMPARED_WITHIN);
         let mut answers = FuturesUnordered::from_iter(claim.replicas.iter().map(ask));
-        let mut result = Testimony::Unknown;
-        while let Some(testimony) = answers.next().await {
-            match testimony {
-                Testimony::Vouches => return testimony,
-                Testimony::Denies(_) => result = testimony,
-                Testimony::Unknown => {}
+        let mut result = DataEvidence::Unknown;
+        while let Some(evidence) = answers.next().await {
+            match evidence {
+                DataEvidence::Vouches => return evidence,
+                DataEvidence::Denies(_) => result = evidence,
+                DataEvidence::Unknown => {}
             }
         }
         result
@@ -254,11 +258,11 @@ impl Inquiry {
         &self,
         witness: &Witness,
         primary: Option<&Endpoint>,
-        known: Option<Testimony>,
+        known: Option<DataEvidence>,
         within: Duration,
-    ) -> Testimony {
+    ) -> DataEvidence {
         let Some(agent) = &witness.agent else {
-            return Testimony::Unknown;
+            return DataEvidence::Unknown;
         };
         let request = VouchRequest {
             service: self.vouchers.service.clone(),

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tenure_core::vouching::Testimony;
+use tenure_core::vouching::DataEvidence;
 use tenure_core::{DataId, Endpoint, NodeId, ServiceName};
 use tenure_proto::v1::{self, pledge_client::PledgeClient};
 use tokio::time::{Instant, timeout};
@@ -27,11 +27,11 @@ pub struct VouchRequest {
     /// instance itself.
     pub primary: Option<Endpoint>,
     /// The answer that the agent is to delay, for [`HELD_FOR`] at most.
-    pub known: Option<Testimony>,
+    pub known: Option<DataEvidence>,
 }
 
 /// Answers the questions of proxies.
-pub type Voucher = Box<dyn Fn(VouchRequest) -> BoxFuture<'static, Testimony> + Send + Sync>;
+pub type Voucher = Box<dyn Fn(VouchRequest) -> BoxFuture<'static, DataEvidence> + Send + Sync>;
 
 /// The place of a listener's [`Voucher`]. While it is empty, the agent cannot tell.
 #[derive(Clone, Default)]
@@ -49,7 +49,7 @@ impl VoucherSlot {
         self.0.get_or_init(|| voucher);
     }
 
-    pub(super) async fn answer(&self, wire: v1::VouchRequest) -> Result<Testimony, Status> {
+    pub(super) async fn answer(&self, wire: v1::VouchRequest) -> Result<DataEvidence, Status> {
         let invalid = |why: &dyn std::fmt::Display| Status::invalid_argument(why.to_string());
         let primary = (!wire.primary.is_empty()).then(|| Endpoint::new(&wire.primary));
         let request = VouchRequest {
@@ -60,7 +60,7 @@ impl VoucherSlot {
         };
         Ok(match self.0.get() {
             Some(voucher) => voucher(request).await,
-            None => Testimony::Unknown,
+            None => DataEvidence::Unknown,
         })
     }
 }
@@ -74,22 +74,25 @@ impl PledgeSender {
         (node, agent): &(NodeId, Endpoint),
         request: VouchRequest,
         within: Duration,
-    ) -> Testimony {
+    ) -> DataEvidence {
         let wire = v1::VouchRequest {
             cluster: cluster.to_owned(),
             service: request.service.to_string(),
             data: request.data.map(|data| data.0),
             primary: request.primary.map_or_default(|at| at.to_string()),
-            known: request.known.map(|known| v1::Testimony::from(known).into()),
+            known: request
+                .known
+                .map(|known| v1::DataEvidence::from(known).into()),
         };
-        let used = self.connection(agent, *node, within);
+        // A machine that is gone must not take as long as a slow answer may.
+        let used = self.connection(agent, *node, super::ANSWER_WITHIN);
         let answered = timeout(within, PledgeClient::new(used.channel.clone()).vouch(wire)).await;
         let (mut connections, now) = (self.connections.lock(), Instant::now());
         let Ok(Ok(answer)) = answered else {
             connections.suspect(agent, &used, now);
-            return Testimony::Unknown;
+            return DataEvidence::Unknown;
         };
         connections.answered(agent, &used, now);
-        answer.get_ref().testimony().into()
+        answer.get_ref().evidence().into()
     }
 }

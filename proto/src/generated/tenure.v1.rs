@@ -5243,13 +5243,13 @@ pub struct VouchRequest {
     pub primary: ::prost::alloc::string::String,
     /// What the caller has heard last of the agent's own instance. The agent answers as soon as it would say something
     /// else, or after half a second.
-    #[prost(enumeration = "Testimony", optional, tag = "5")]
+    #[prost(enumeration = "DataEvidence", optional, tag = "5")]
     pub known: ::core::option::Option<i32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VouchResponse {
-    #[prost(enumeration = "Testimony", tag = "1")]
-    pub testimony: i32,
+    #[prost(enumeration = "DataEvidence", tag = "1")]
+    pub evidence: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CallRequest {
@@ -5780,7 +5780,7 @@ pub struct PledgeResponse {
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
-pub enum Testimony {
+pub enum DataEvidence {
     /// The agent cannot tell.
     Unspecified = 0,
     /// The instance has the data that the log names.
@@ -5794,30 +5794,30 @@ pub enum Testimony {
     /// It refuses the login that the agent's own instance accepts.
     RefusesLogin = 5,
 }
-impl Testimony {
+impl DataEvidence {
     /// String value of the enum field names used in the ProtoBuf definition.
     ///
     /// The values are not transformed in any way and thus are considered stable
     /// (if the ProtoBuf definition does not change) and safe for programmatic use.
     pub fn as_str_name(&self) -> &'static str {
         match self {
-            Self::Unspecified => "TESTIMONY_UNSPECIFIED",
-            Self::Vouches => "TESTIMONY_VOUCHES",
-            Self::Exited => "TESTIMONY_EXITED",
-            Self::OtherIdentity => "TESTIMONY_OTHER_IDENTITY",
-            Self::LacksWrites => "TESTIMONY_LACKS_WRITES",
-            Self::RefusesLogin => "TESTIMONY_REFUSES_LOGIN",
+            Self::Unspecified => "DATA_EVIDENCE_UNSPECIFIED",
+            Self::Vouches => "DATA_EVIDENCE_VOUCHES",
+            Self::Exited => "DATA_EVIDENCE_EXITED",
+            Self::OtherIdentity => "DATA_EVIDENCE_OTHER_IDENTITY",
+            Self::LacksWrites => "DATA_EVIDENCE_LACKS_WRITES",
+            Self::RefusesLogin => "DATA_EVIDENCE_REFUSES_LOGIN",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
     pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
         match value {
-            "TESTIMONY_UNSPECIFIED" => Some(Self::Unspecified),
-            "TESTIMONY_VOUCHES" => Some(Self::Vouches),
-            "TESTIMONY_EXITED" => Some(Self::Exited),
-            "TESTIMONY_OTHER_IDENTITY" => Some(Self::OtherIdentity),
-            "TESTIMONY_LACKS_WRITES" => Some(Self::LacksWrites),
-            "TESTIMONY_REFUSES_LOGIN" => Some(Self::RefusesLogin),
+            "DATA_EVIDENCE_UNSPECIFIED" => Some(Self::Unspecified),
+            "DATA_EVIDENCE_VOUCHES" => Some(Self::Vouches),
+            "DATA_EVIDENCE_EXITED" => Some(Self::Exited),
+            "DATA_EVIDENCE_OTHER_IDENTITY" => Some(Self::OtherIdentity),
+            "DATA_EVIDENCE_LACKS_WRITES" => Some(Self::LacksWrites),
+            "DATA_EVIDENCE_REFUSES_LOGIN" => Some(Self::RefusesLogin),
             _ => None,
         }
     }

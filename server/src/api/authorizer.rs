@@ -161,7 +161,8 @@ impl Authorizer {
         let now = clock::wall();
         let allowed = self.consensus.reader().read(|state| {
             let known = state.identify(&who.principal, &who.key, now);
-            // A clone that renews the key makes it unknown too, and must not get the original fenced.
+            // A clone that renews the key makes it unknown too, and must not get the original
+            // fenced.
             if known == Err(Denied::UnknownKey)
                 && who.vouched
                 && state.is_key_of_former_machine(&who.principal, who.since)

@@ -11,7 +11,7 @@ use crate::search::Readable;
 use stateright::{Model, Property};
 use std::fmt;
 use tenure_core::store::Observed;
-use tenure_core::vouching::{Discrepancy, Sighting, Testimony, Trust};
+use tenure_core::vouching::{DataEvidence, Discrepancy, Sighting, Trust};
 use tenure_core::{DataId, Presence};
 
 pub const NAMED_DATA: &str = "a proxy serves only the data that the log names";
@@ -104,7 +104,7 @@ impl Addresses {
         Self { rules, only: None }
     }
 
-    fn testimony(&self, state: &State) -> Testimony {
+    fn evidence(&self, state: &State) -> DataEvidence {
         let is_original = state.machine == Machine::Original;
         let running = |data, role| Sighting {
             presence: Presence::Running,
@@ -121,11 +121,11 @@ impl Addresses {
             return running(data, Observed::Writable).of_own(Some(named));
         }
         if !state.runs(Agent::OfReplica) {
-            return Testimony::Unknown;
+            return DataEvidence::Unknown;
         }
         let (linked, found) = match is_original {
-            true => (true, Testimony::Vouches),
-            false => (false, Testimony::Denies(Discrepancy::LacksWrites)),
+            true => (true, DataEvidence::Vouches),
+            false => (false, DataEvidence::Denies(Discrepancy::LacksWrites)),
         };
         running(OF_REPLICA, Observed::Following { linked }).of_primary(OF_REPLICA, found)
     }
@@ -147,7 +147,7 @@ impl Addresses {
             Step::Ask => {
                 let is_hidden = state.machine == Machine::Empty
                     && !state.has_noticed
-                    && self.testimony(state) == Testimony::Unknown;
+                    && self.evidence(state) == DataEvidence::Unknown;
                 state.proxy_runs && state.answers() && !is_hidden
             }
             Step::Serve => {
@@ -210,7 +210,7 @@ impl Model for Addresses {
                 };
             }
             Step::Knock => next.trust = state.trust.after_absence(),
-            Step::Ask => next.trust = state.trust.after(self.testimony(state)),
+            Step::Ask => next.trust = state.trust.after(self.evidence(state)),
             Step::Serve => next.answered_by = Some(state.machine),
         }
         let is_look = matches!(step, Step::Knock | Step::Ask);
@@ -225,7 +225,7 @@ impl Model for Addresses {
             }),
             Property::<Self>::always("any one agent ends a needless doubt", |model, state| {
                 let can_tell = state.machine == Machine::Original && state.agents.contains(&true);
-                !can_tell || state.trust.after(model.testimony(state)) == Trust::Served
+                !can_tell || state.trust.after(model.evidence(state)) == Trust::Served
             }),
             Property::<Self>::sometimes("a primary is served without any agent", |_, state| {
                 state.answered_by.is_some() && state.agents == [false; 2]

@@ -285,7 +285,7 @@ impl Members {
                 "a best survivor takes over beside a bounded copy that gives no answer",
                 |_, state| {
                     let is_absent = |node: Node| state.log.bounds[node].is_some();
-                    state.has_succeeded(Receipt::HasAllThatSurvived)
+                    state.has_succeeded(Receipt::SurvivedBest)
                         && Node::ALL.into_iter().any(is_absent)
                 },
             ),

@@ -283,9 +283,9 @@ async fn a_restarted_primary_with_an_unknown_history_is_saved_whole() {
 async fn the_data_of_another_application_are_kept_until_an_operator_decides() {
     let pair = Pair::start(&quiet(""), &["--save", ""]).await;
     set(&pair.old, "ours", "1");
-    let stranger = Server::start();
-    set(&stranger, "theirs", "1");
-    let mut driver = super::setup::driver(&stranger, &quiet(""));
+    let unrelated = Server::start();
+    set(&unrelated, "theirs", "1");
+    let mut driver = super::setup::driver(&unrelated, &quiet(""));
     let until = Instant::now() + BOUND;
     let refusal = loop {
         match driver.carry_out(following(1, &pair.old), None).await {
@@ -294,7 +294,7 @@ async fn the_data_of_another_application_are_kept_until_an_operator_decides() {
         }
     };
     assert!(refusal.contains("keeps its data"), "{refusal}");
-    assert!(stranger.client().ask(&["GET", "theirs"]).is("1"));
+    assert!(unrelated.client().ask(&["GET", "theirs"]).is("1"));
 }
 
 /// An append-only file has no replication id, so only the keys can show that nothing would be lost.

@@ -3,8 +3,8 @@
 //! A former primary may return with writes that its successor lacks, and a replica may have been
 //! restored or written to. Following the primary destroys those writes. So every driver asks
 //! [`decide`] before it attaches an instance, and that keeps promise 11: **data that the primary
-//! covers are overwritten, data that have forked from the service's own history are set aside first,
-//! and all other data need an operator.**
+//! covers are overwritten, data that have forked from the service's own history are set aside
+//! first, and all other data need an operator.**
 //!
 //! | Stage | The driver says | The machine answers |
 //! |---|---|---|
@@ -75,7 +75,8 @@ pub fn decide(evidence: &RejoinEvidence<'_>) -> RejoinDecision {
     }
     if evidence.is_ordered {
         let result = Comparison::new(Rejoin::NotCompared, wording::copied(wording::ORDERED));
-        // The operator knows of the loss. But the receipt of a former primary waits for this answer.
+        // The operator knows of the loss. But the receipt of a former primary waits for this
+        // answer.
         let result = evidence.was_primary.then_some(result);
         return permit(evidence, &RejoinMethod::copy(wording::ORDERED), result);
     }

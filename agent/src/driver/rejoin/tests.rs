@@ -181,7 +181,7 @@ fn whenever(applies: impl Fn(&Case<'_>) -> bool, mut holds: impl FnMut(&Case<'_>
     vary(&mut all, &[OnDiverged::Block, OnDiverged::SaveAndResync], |evidence, value| evidence.on_diverged = value);
     vary(&mut all, &[NotNeeded, MayBeNeeded, AskedToLeave], |evidence, value| evidence.acknowledging = value);
     vary(&mut all, &[None, Some("error".to_owned())], |evidence, value| evidence.failed_copy = value);
-    assert_eq!(all.len(), 20_160);
+    assert_eq!(all.len(), 22_176);
     let mut cases = all.into_iter().map(Case::of).filter(applies).peekable();
     assert!(cases.peek().is_some(), "the invariant applies to no case");
     for case in cases {

@@ -187,7 +187,8 @@ impl Change {
     }
 }
 
-/// The bounds after a loss was accepted. The copies that it gave up must not block the next restart.
+/// The bounds after a loss was accepted. The copies that it gave up must not block the next
+/// restart.
 fn given_up(view: &View<'_>) -> DataBounds {
     let nodes = view.nodes().filter(|_| view.ctx.state.has_level(2));
     DataBounds(nodes.map(|node| (node, DataBound::given_up())).collect())

@@ -65,9 +65,9 @@ fn choose_old_primary(input: FailoverInput<'_>) -> Result<FailoverDecision, Bloc
 /// As [`choose_automatically`], for a primary that has failed.
 ///
 /// After a power cut, the machines come back one by one, and the first may have the oldest data. So
-/// a choice without a proof waits a while for those that may have more. The best survivor of a cache
-/// waits for the absent copies that it does not cover. A permission waits for the members in sync, unless one of
-/// them has kept its data.
+/// a choice without a proof waits a while for those that may have more. The best survivor of a
+/// cache waits for the absent copies that it does not cover. A permission waits for the members in
+/// sync, unless one of them has kept its data.
 pub(super) fn choose_after_failure(
     view: &View<'_>,
     observed: &Observed,

@@ -1,6 +1,6 @@
 //! Outstanding leases: which members may be taking writes. This is the leader's side of promise 1.
 
-use crate::{Member, Moment};
+use crate::{Member, Moment, NodeRecord};
 use std::collections::BTreeMap;
 
 /// The members that may be taking writes of one service, each with the latest end of its lease.
@@ -36,10 +36,12 @@ impl OutstandingLeases {
     }
 
     /// The node has joined as this incarnation, so no process of an earlier incarnation can take
-    /// writes.
-    pub fn rejoined(&mut self, member: Member) {
+    /// writes, unless it runs on a machine that was replaced.
+    pub(crate) fn rejoined(&mut self, member: Member, node: &NodeRecord) {
         self.until.retain(|other, _| {
-            other.node != member.node || other.incarnation >= member.incarnation
+            other.node != member.node
+                || other.incarnation >= member.incarnation
+                || node.has_other_machine_than(other.incarnation)
         });
     }
 

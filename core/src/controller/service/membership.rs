@@ -183,7 +183,8 @@ impl Members {
             Some(next)
         };
         let bounded = || {
-            // An earlier report has an earlier test write, which would let too little pass as enough.
+            // An earlier report has an earlier test write, which would let too little pass as
+            // enough.
             let report = &view.primary_status()?.report;
             let is_earlier = report.position.compare(&position) == Comparison::Behind;
             let bounded = changes.bound(&instances, barrier, report.facts.test_write);

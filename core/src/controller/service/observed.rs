@@ -64,7 +64,9 @@ impl Observed {
 
     /// Updates which leases may still run, from the role that a member reports.
     pub fn on_heartbeat(&mut self, view: &View<'_>, member: Member) {
-        self.leases.rejoined(member);
+        if let Some(node) = view.ctx.state.nodes().get(&member.node) {
+            self.leases.rejoined(member, node);
+        }
         let known = view.cluster.members.member(member);
         let Some((known, status)) = known.zip(known.and_then(|known| known.status(view.name)))
         else {

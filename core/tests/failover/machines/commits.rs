@@ -165,8 +165,11 @@ fn the_anti_flap_window_shrinks_without_the_wall_clock() {
         .stamp;
     let mut left_after = |span| {
         scene.run(span);
-        let Err(Blocker::AntiFlap { left, .. }) = scene.after(0) else {
+        let Err(Blocker::Unguarded { blocker }) = scene.after(0) else {
             panic!("{:?}", scene.after(0));
+        };
+        let Blocker::AntiFlap { left, .. } = *blocker else {
+            panic!("{blocker:?}");
         };
         left.0
     };

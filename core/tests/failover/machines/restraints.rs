@@ -158,12 +158,12 @@ fn pause_after_exit(scene: &mut Scene, node: u64) -> Option<Millis> {
 #[test]
 fn the_pause_doubles_within_a_series_and_starts_anew_after_a_calm_time() {
     for mode in [Mode::STRICT, Mode::ASYNCHRONOUS] {
-        for (calm, pause) in [(1_000, 2_000), (119_000, 2_000), (121_000, 1_000)] {
+        for (calm, next, pause) in [(1_000, 3, 2_000), (119_000, 3, 2_000), (121_000, 1, 1_000)] {
             let mut scene = with_anti_flap(mode);
             fail_over(&mut scene, 1, 2, exited());
             advance_wall(&mut scene, calm);
-            fail_over(&mut scene, 2, 3, exited());
-            assert_eq!(pause_after_exit(&mut scene, 3), Some(Millis(pause)));
+            fail_over(&mut scene, 2, next, exited());
+            assert_eq!(pause_after_exit(&mut scene, next), Some(Millis(pause)));
         }
     }
 }

@@ -70,7 +70,7 @@ fn a_second_process_is_not_believed_while_the_first_is_heard() {
 #[test]
 fn an_agent_below_the_feature_level_gets_no_grant_and_is_named() {
     let mut bench = heard();
-    for (sequence, feature_level, is_refused) in [(2, 0, true), (3, 1, false)] {
+    for (sequence, feature_level, is_refused) in [(2, 1, true), (3, 2, false)] {
         let mut status = serving(1);
         status.report.facts.agent = Some(AgentFacts {
             version: Note::default(),

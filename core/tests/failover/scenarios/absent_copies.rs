@@ -60,7 +60,8 @@ fn a_replica_that_died_long_ago_blocks_no_restart() {
 
 #[test]
 fn a_mode_that_accepts_loss_waits_for_a_dropped_replica_only_for_a_while() {
-    let mut world = with_dropped_replica(Mode::ASYNCHRONOUS, Millis(0));
+    let mut world = with_dropped_replica(Mode::SYNCHRONOUS, Millis(0));
+    world.set_mode(Mode::ASYNCHRONOUS);
     restart_primary(&mut world, 20);
     world.run_until(Millis(12_000), |world| world.moved_to(2));
     assert!(!world.receipt().account.completeness.is_lossless());

@@ -4,6 +4,7 @@ use super::{begun, done, pin, world};
 use crate::failover::store::Flavor;
 use crate::failover::world::{Setup, World, policy};
 use tenure_core::decision::Blocker;
+use tenure_core::decision::ProofGap;
 use tenure_core::{
     Cause, Command, Completeness, FenceProof, Millis, Mode, NodeId, NodeRef, PauseKind, PinKind,
     PrimaryPolicy,
@@ -92,23 +93,15 @@ fn after_a_crash_of_all_the_best_survivor_takes_over_and_the_receipt_stays_open(
 }
 
 #[test]
-fn the_best_survivor_waits_a_while_for_a_dropped_replica_and_claims_nothing_about_it() {
+fn a_dropped_replica_with_more_data_takes_over_when_it_returns() {
     let mut world = begun(&Setup::of(7, 2, pair()));
     world.stop_store(2);
     world.power_off(2);
     world.run_until(Millis(8_000), |world| world.assignment().in_sync.len() == 1);
     let lost = world.store(1).log.len() - 20;
     world.store_mut(1).restart(lost);
-    world.run(Millis(5_000));
-    assert!(matches!(world.blocked(), Some(Blocker::MayHaveMore { .. })));
-
-    let mut stays_away = world.clone();
-    stays_away.run_until(Millis(6_000), |world| world.moved_to(2));
-    let unknown = Completeness::BestSurvivor {
-        has_all_that_survived: false,
-    };
-    assert_eq!(stays_away.receipt().account.completeness, unknown);
-
+    world.run(Millis(60_000));
+    assert!(matches!(world.gap(), Some(ProofGap::CopyAway { .. })));
     world.power_on(2).expect("it joins");
     world.run_until(Millis(3_000), |world| world.moved_to(2));
     assert_eq!(world.primary(), 2);

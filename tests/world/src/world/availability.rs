@@ -169,12 +169,8 @@ impl World {
         let mut members = self
             .node_ids()
             .filter(|node| assignment.is_member(NodeId(*node)));
-        let has_position = |node: u64| {
-            let store = self.store(node);
-            !store.hides_position && store.position(self.now) != Position::Unknown
-        };
         if self.store(primary).writable
-            || !members.all(|node| usable.contains(&node) && has_position(node))
+            || !members.all(|node| usable.contains(&node) && self.has_position(node))
         {
             return None;
         }
@@ -206,8 +202,14 @@ impl World {
                     .any(|store| bound.is_covered_by(&store.position(self.now), store.test_write()))
             })
         };
-        let mut away = self.node_ids().filter(|node| !usable.contains(node));
+        let is_back = |node: &u64| usable.contains(node) && self.has_position(*node);
+        let mut away = self.node_ids().filter(|node| !is_back(node));
         !matches!(self.mode(), Mode::Asynchronous { .. }) && !away.all(is_covered)
+    }
+
+    fn has_position(&self, node: u64) -> bool {
+        let store = self.store(node);
+        !store.hides_position && store.position(self.now) != Position::Unknown
     }
 
     fn are_connected(&self, nodes: &[u64]) -> bool {

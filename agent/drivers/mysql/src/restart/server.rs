@@ -20,7 +20,6 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use super::options;
-use crate::layout::Layout;
 
 /// The names of a server's process.
 pub(crate) const PROGRAMS: &[&str] = &["mariadbd", "mysqld"];
@@ -50,6 +49,12 @@ pub(super) enum Hazard {
 
 fn unknown(why: impl ToString) -> Hazard {
     Hazard::Unknown(why.to_string())
+}
+
+/// The part of the helper's layout that the trial needs.
+#[derive(serde::Deserialize)]
+struct RecordedLayout {
+    datadir: PathBuf,
 }
 
 #[derive(Debug, Clone)]
@@ -94,7 +99,7 @@ impl Server {
     pub(super) async fn in_unit(config: &HelperConfig) -> Result<Self, Hazard> {
         let absent = || unknown(format!("it does not run in {}", config.unit));
         let id = process_in_unit(config).ok_or_else(absent)?;
-        let layout: Layout = config.layout().map_err(unknown)?;
+        let layout: RecordedLayout = config.layout().map_err(unknown)?;
         let mut server = Self::of_process(id, layout.datadir)?;
         let shown = config.show_unit(&["ExecStart", "Environment", "EnvironmentFiles"]);
         let words = words_of_unit(&shown.await.map_err(unknown)?);

@@ -140,6 +140,16 @@ pub(super) fn plan(
             return detach(facts, attempt).unwrap_or_else(|| wait(attempt, what));
         }
     };
+    // It has streamed from this address in this epoch, so the primary may be the one with other
+    // data. A standby that reported itself as failing could then not take over.
+    if let OwnData::Foreign { why } = &finding.data
+        && known.notes.link.as_ref() == Some(&link)
+    {
+        return Next::NotYet(format!(
+            "this standby keeps its data and does not replicate from {} any more, because {why}. Check which of the two was replaced",
+            target.primary
+        ));
+    }
     let situation = Situation {
         facts,
         known,

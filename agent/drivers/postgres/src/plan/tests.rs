@@ -113,7 +113,7 @@ fn the_data_of_another_cluster_are_left_to_an_operator() {
     script.pursue(2, &Goal::Idle);
     script.pursue(1, &lead(1, 2, 1));
     let said = script.pursue(2, &follow(1, 2, Reader));
-    let expected = "; blocked: this instance has the data of another cluster";
+    let expected = "; blocked: n2:1 keeps its data and does not replicate from n1:1, because it has the data of another cluster";
     assert!(said.starts_with(expected), "{said}");
 }
 

@@ -26,9 +26,9 @@ pub(super) async fn stop(
     access: &WriteAccess,
 ) -> Result<Stopped, StoreError> {
     let mut signalling = pin!(by_signals(host, exit, orderly, access));
-    let patience = orderly.unwrap_or_default() + SIGNALLED_WITHIN;
+    let in_time = orderly.unwrap_or_default() + SIGNALLED_WITHIN;
     let asking = by_statement(connector, exit, access);
-    let (signalled, asked) = match timeout(patience, &mut signalling).await {
+    let (signalled, asked) = match timeout(in_time, &mut signalling).await {
         Ok(Ok(stopped)) => return Ok(stopped),
         Ok(Err(why)) => (why, asking.await),
         // A task that is still under way could stop the server again after its next start.

@@ -243,7 +243,7 @@ impl Rejoining<'_> {
     }
 
     /// Whether the data are what this instance has had in the service. A test write alone may be
-    /// that of another cluster, and a role alone says nothing about a file that was put there since.
+    /// that of another cluster, and a role alone says nothing about a file put there since.
     fn has_data_of_service(&self) -> bool {
         let notes = &self.facts.notes;
         (notes.role.is_some() || notes.followed.is_some())

@@ -323,8 +323,8 @@ fn every_candidate_gets_an_outcome() {
             (3, None),
             (7, Some(PassedOver::Restarted)),
             (4, Some(PassedOver::Behind { by: 7 })),
-            (6, Some(PassedOver::OtherHistory)),
             (8, Some(PassedOver::NoPosition)),
+            (6, Some(PassedOver::OtherHistory)),
             (5, Some(PassedOver::NoAnswer))
         ]
     );
@@ -511,6 +511,10 @@ fn with_the_same_test_write_a_restarted_primary_comes_before_a_replica_that_is_c
         message.candidates = [1, 2].map(candidate).into();
         (message.of(1).position, message.of(1).data) = (at("x", 0), OTHER_DATA);
         message.of(2).position = at("h", 90);
+        for candidate in &mut message.candidates {
+            let (epoch, number) = (Epoch(1), 7);
+            candidate.test_write = Some(TestWrite { epoch, number });
+        }
     });
     assert_eq!(input.choose().unwrap().to, NodeId(1));
 }

@@ -112,7 +112,8 @@ fn the_best_survivor_has_the_most_data() {
     for (positions, expected) in [
         (["h:90", "h:80", "h:70"], survivor(1, true)),
         (["h:70", "h:80", "h:90"], survivor(3, true)),
-        (["empty", "h:80", "h:70"], survivor(2, true)),
+        // The empty disk may be the latest state, in which everything was deleted.
+        (["empty", "h:80", "h:70"], survivor(2, false)),
         // The old primary has had the most, unless something shows that it has lost them.
         (["x:0", "y:0", "z:0"], survivor(1, false)),
     ] {
@@ -173,12 +174,16 @@ fn there_is_no_best_survivor_before_every_member_is_back() {
     assert!(outcome(&message).is_err(), "the old primary is away");
 }
 
-/// Just after a failover, the other copies of the acknowledged writes are on former members.
 #[test]
-fn a_former_member_is_awaited_only_while_too_few_replicas_are_in_sync() {
-    for (in_sync, syncing, is_awaited) in [(&[2][..], &[][..], false), (&[], &[2], true)] {
+fn a_former_member_is_awaited_unless_the_survivor_covers_its_bound() {
+    for (bound, is_awaited) in [("unknown", true), ("h:91", true), ("h:90", false)] {
         let mut message = all_restarted(["h:90", "h:80", "h:70"]);
-        message.assignment = assignment(in_sync, syncing);
+        message.assignment = assignment(&[2], &[]);
+        let bound = crate::DataBound {
+            position: position(bound),
+            ..Default::default()
+        };
+        message.assignment.bounds.0.insert(NodeId(3), bound);
         message.of(3).answered = false;
         assert_eq!(outcome(&message).is_err(), is_awaited);
     }
@@ -190,6 +195,8 @@ fn more_empty_disks_than_acknowledgements_need_an_operator() {
     let nodes = vec![name(1), name(2)];
     assert_eq!(outcome(&message), Err(ProofGap::ReturnedEmpty { nodes }));
     message.of(2).is_volatile = true;
+    assert_eq!(outcome(&message), survivor(3, false));
+    message.of(1).is_volatile = true;
     assert_eq!(outcome(&message), survivor(3, true));
 }
 
