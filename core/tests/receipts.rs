@@ -4,8 +4,8 @@ use crate::fixture::*;
 use crate::promotions::{nodes, now, policy_of, said, strict, with};
 use tenure_core::limits::RECEIPTS_PER_SERVICE_MAX;
 use tenure_core::{
-    Command, Completeness, Epoch, Millis, Mode, NodeId, Note, Policy, PrimaryPolicy,
-    RejectCode, Rejoin, Returned, Revision,
+    Command, Completeness, Epoch, Millis, Mode, NodeId, Note, Policy, PrimaryPolicy, RejectCode,
+    Rejoin, Returned, Revision,
 };
 
 fn after_a_failover() -> World {

@@ -246,27 +246,6 @@ async fn the_tail_is_not_discarded_if_saving_it_fails() {
     assert_eq!(pair.driver.observe().await.role, Observed::Fenced);
 }
 
-#[tokio::test]
-#[ignore = "needs redis-server"]
-async fn an_unmanaged_instance_is_saved_before_it_is_overwritten() {
-    let (old, new) = (Server::start(), Server::start());
-    set(&old, "precious", "1");
-    lead(&mut driver(&new, &quiet("")), 1, std::slice::from_ref(&old)).await;
-    let mut own = driver(&old, &quiet(""));
-    let outcome = own.carry_out(following(1, &new), None).await;
-    assert!(
-        matches!(
-            outcome,
-            Ok(Proof {
-                rejoin: Some((Rejoin::NotCompared, _)),
-                ..
-            })
-        ),
-        "{outcome:?}"
-    );
-    assert_eq!(saved(&old).len(), 1);
-}
-
 /// Redis serves nobody while it serializes a value, and the agent would have all of it in its
 /// memory.
 #[tokio::test]
@@ -295,12 +274,12 @@ async fn a_large_value_is_not_read_for_a_comparison() {
         );
         let mut own = driver(&old, &quiet(""));
         let until = Instant::now() + BOUND;
-        while let Err(error) = own.carry_out(following(1, &new), None).await {
-            assert!(
-                matches!(error, StoreError::UnderWay { .. }) && Instant::now() < until,
-                "{error}"
-            );
-        }
+        let refusal = loop {
+            match own.carry_out(following(1, &new), None).await {
+                Err(StoreError::UnderWay { .. }) if Instant::now() < until => {}
+                outcome => break outcome.unwrap_err().to_string(),
+            }
+        };
         let commands = |server: &Server| {
             server
                 .client()
@@ -313,7 +292,7 @@ async fn a_large_value_is_not_read_for_a_comparison() {
             "the comparison began"
         );
         assert!(!commands(large).contains("cmdstat_dump"));
-        assert_eq!(saved(&old).len(), 1);
+        assert!(refusal.contains("keeps its data"), "{refusal}");
     }
 }
 

@@ -51,12 +51,6 @@ fn unknown(why: impl ToString) -> Hazard {
     Hazard::Unknown(why.to_string())
 }
 
-/// The part of the helper's layout that the trial needs.
-#[derive(serde::Deserialize)]
-struct RecordedLayout {
-    datadir: PathBuf,
-}
-
 #[derive(Debug, Clone)]
 pub(super) struct Server {
     program: PathBuf,
@@ -99,8 +93,10 @@ impl Server {
     pub(super) async fn in_unit(config: &HelperConfig) -> Result<Self, Hazard> {
         let absent = || unknown(format!("it does not run in {}", config.unit));
         let id = process_in_unit(config).ok_or_else(absent)?;
-        let layout: RecordedLayout = config.layout().map_err(unknown)?;
-        let mut server = Self::of_process(id, layout.datadir)?;
+        let datadir = config.layout.get("datadir").and_then(|path| path.as_str());
+        let datadir =
+            datadir.ok_or_else(|| unknown("the helper's settings name no data directory"))?;
+        let mut server = Self::of_process(id, datadir.into())?;
         let shown = config.show_unit(&["ExecStart", "Environment", "EnvironmentFiles"]);
         let words = words_of_unit(&shown.await.map_err(unknown)?);
         // The helper may not read the environment of another user's process.
