@@ -18,7 +18,7 @@ use tenure_core::{
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::driver::{FenceStage, InspectionFinding, OperatorTools, Profile};
+use crate::driver::{InspectionFinding, OperatorTools, Profile};
 use crate::vouch::Comparisons;
 
 const EVERY: Duration = Duration::from_secs(4);
@@ -49,8 +49,7 @@ struct Others {
     is_standby: bool,
     /// Whether this node's instance serves. Otherwise its own report says why it cannot be read.
     is_serving: bool,
-    /// None unless this node's instance serves.
-    fence_stage: Option<FenceStage>,
+    fence_duty: fence::Duty,
 }
 
 fn is_of_fence(fault: &Fault) -> bool {
@@ -62,7 +61,7 @@ impl Audit {
     pub(crate) async fn run(self, client: Client, comparisons: Comparisons) {
         let others = watch::Sender::new(Others::default());
         let is_instance = |address: &Endpoint| others.borrow().all.contains(address);
-        let stage = watch::Sender::new(None);
+        let stage = watch::Sender::new(fence::Duty::default());
         let report = |why: Option<String>| {
             let fault = why.map(|why| Fault {
                 kind: FaultKind::Fence(self.service.clone()),
@@ -95,7 +94,7 @@ impl Audit {
         &self,
         client: &Client,
         others: &watch::Sender<Others>,
-        stage: &watch::Sender<Option<FenceStage>>,
+        stage: &watch::Sender<fence::Duty>,
     ) {
         let filter = Filter {
             kinds: [
@@ -110,7 +109,7 @@ impl Audit {
             let mut mirror = client.mirror(&filter);
             while let Ok(records) = mirror.next().await {
                 others.send_replace(self.others(records));
-                let now = others.borrow().fence_stage;
+                let now = others.borrow().fence_duty;
                 stage.send_if_modified(|before| std::mem::replace(before, now) != now);
                 let is_order = |record: &Record| matches!(record, Record::Pause(record) if record.leaving() == Some(&self.service));
                 self.leaving
@@ -139,8 +138,7 @@ impl Audit {
             if instance.node == self.node {
                 others.is_standby = is_standby;
                 others.is_serving = instance.report.health.serves();
-                let stage = FenceStage::of(instance, others.primary.is_some());
-                others.fence_stage = others.is_serving.then_some(stage);
+                others.fence_duty = fence::Duty::of(instance, others.primary.is_some());
             } else if instance.report.health.serves()
                 && (is_standby || others.primary == Some(instance.node))
             {

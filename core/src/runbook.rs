@@ -322,7 +322,9 @@ impl Blocker {
             | Self::LeaseMayRun { .. }
             | Self::NoOtherAgent { .. } => Code::PrimarySilent,
             Self::AgentSilent { .. } | Self::StillLinked { .. } => Code::AgentSilent,
-            Self::MayLiveOnPledges { .. } | Self::NotStopped { .. } => Code::PrimaryNotFenced,
+            Self::MayLiveOnPledges { .. }
+            | Self::NotStopped { .. }
+            | Self::FormerMachine { .. } => Code::PrimaryNotFenced,
             Self::NotProven { storm: true, .. } => Code::MassFailure,
             Self::NotProven { gap, .. } => of_gap(gap),
             Self::MayHaveMore { .. } => Code::NewerCopyAwaited,

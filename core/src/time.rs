@@ -119,6 +119,12 @@ impl Moment {
         Self(self.0.saturating_add(wait.0.saturating_mul(1_000)))
     }
 
+    /// The moment that is `span` earlier.
+    #[must_use]
+    pub(crate) fn before(self, span: Millis) -> Self {
+        Self(self.0.saturating_sub(span.0.saturating_mul(1_000)))
+    }
+
     /// The time since `earlier` in whole milliseconds, rounded down. 0 if `earlier` is later.
     #[must_use]
     pub fn since(self, earlier: Self) -> Millis {

@@ -30,7 +30,7 @@ tenure join TOKEN --name db-$N --address $HOST; configure_agent; start_agent; aw
 # On machine 1
 tenure service start db --on db-1
 # On machine 1
-tenure status --wait; create_counter; put_file first
+await_ok; create_counter; put_file first
 ";
 
 /// Starts a cluster of the release, with the database of the script `STORE.sh`.
@@ -79,9 +79,10 @@ async fn roll(cluster: &mut Deployment, version: &str, finally: &str) {
 async fn move_and_crash(cluster: &mut Deployment) {
     on(cluster, 1, &["switch_to db-2", "write_once"]).await;
     let recover = [
-        "crash_store; await is_primary db-1",
-        "start_store; tenure service review db",
-        "await is_settled",
+        "before=$(epoch); crash_store; await has_left_epoch $before",
+        "start_store; await is_settled; tenure service review db",
+        // A PostgreSQL that its agent restarts in time keeps the role.
+        "is_primary db-1 || switch_to db-1",
     ];
     on(cluster, 2, &recover).await;
     on(cluster, 1, &["write_once"]).await;
@@ -108,7 +109,7 @@ async fn rolls_forward_and_back_and_is_finalized(store: &str) {
     on(&mut cluster, 1, &["put_file second", "back_up new"]).await;
 
     // The release must read all of that. The proxy of db-2 stays new.
-    roll(&mut cluster, "old", "tenure status --wait").await;
+    roll(&mut cluster, "old", "await_ok").await;
     on(&mut cluster, 3, &["restart_proxy"]).await;
     let read_back = [
         "has_level 1; tenure receipts db; tenure history; tenure raft digest",
@@ -126,7 +127,7 @@ async fn rolls_forward_and_back_and_is_finalized(store: &str) {
     on(
         &mut cluster,
         1,
-        &["tenure status --wait; has_file first; tenure raft digest"],
+        &["await_ok; has_file first; tenure raft digest"],
     )
     .await;
 
@@ -201,11 +202,11 @@ tenure invite server --uses 2
 # On machines 2 and 3
 tenure join TOKEN --again --address $HOST; set_timing; start_server
 # On machine 1
-tenure status --wait
+tenure copies rebuild --service files; await_ok
 # On machine 1
 replace_with old
 # On machine 1
-tenure status --wait; tenure raft digest; has_file first; write_once; has_counted 2
+await_ok; tenure raft digest; has_file first; write_once; has_counted 2
 ";
     cluster.follow(restore).await;
 }

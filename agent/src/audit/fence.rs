@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tenure_client::store::StoreError;
+use tenure_core::Instance;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -16,22 +16,46 @@ const AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// The pause while a reported failure lasts.
 const REPEAT_EVERY: Duration = Duration::from_secs(3);
 
-/// Runs until its future is dropped. `stage` is None while the instance does not serve, which has
-/// a finding of its own. `report` gets the reason once two trials in a row have failed, and None
-/// once one has succeeded.
+/// What the agent does about the fence of its instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) struct Duty {
+    /// Whether the instance must restart fenced. So must one that fails, or is still being copied.
+    arms: bool,
+    /// None while the instance does not serve, which has a finding of its own.
+    tries: Option<FenceStage>,
+}
+
+impl Duty {
+    pub(super) fn of(instance: &Instance, has_primary: bool) -> Self {
+        let report = &instance.report;
+        Self {
+            arms: has_primary && report.facts.from_agent && report.facts.unmanaged.is_none(),
+            tries: (report.health.serves()).then(|| FenceStage::of(instance, has_primary)),
+        }
+    }
+}
+
+/// Runs until its future is dropped. `report` gets the reason once two trials in a row have failed,
+/// and None once one has succeeded.
 pub(super) async fn repeat(
     tools: &dyn OperatorTools,
-    mut stage: watch::Receiver<Option<FenceStage>>,
+    mut duty: watch::Receiver<Duty>,
     report: impl Fn(Option<String>),
 ) {
     let (mut has_failed, mut is_armed) = (false, false);
     loop {
-        let now = *stage.borrow_and_update();
-        let outcome = match now {
-            Some(now) => trial(tools, now, is_armed).await,
+        let now = *duty.borrow_and_update();
+        let armed = match now.arms && !is_armed {
+            true => tools.arm_fence().await,
+            false => Ok(()),
+        };
+        let tried = match now.tries {
+            Some(stage) => tools.try_fence(stage).await,
             None => Ok(()),
         };
-        is_armed = outcome.is_ok() && now == Some(FenceStage::Managed);
+        is_armed = now.arms && armed.is_ok() && tried.is_ok();
+        // The operator's own settings may be enough. Otherwise the failure to arm says more.
+        let outcome = tried.map_err(|why| armed.err().unwrap_or(why));
         let had_failed = std::mem::replace(&mut has_failed, outcome.is_err());
         let pause = match outcome {
             Ok(()) => {
@@ -44,22 +68,8 @@ pub(super) async fn repeat(
             }
             Err(_) => AGAIN_AFTER,
         };
-        if let Ok(Err(_closed)) = timeout(pause, stage.changed()).await {
+        if let Ok(Err(_closed)) = timeout(pause, duty.changed()).await {
             return;
         }
     }
-}
-
-async fn trial(
-    tools: &dyn OperatorTools,
-    stage: FenceStage,
-    is_armed: bool,
-) -> Result<(), StoreError> {
-    let armed = match stage {
-        FenceStage::Managed if !is_armed => tools.arm_fence().await,
-        FenceStage::Managed | FenceStage::BeforeRole => Ok(()),
-    };
-    // The operator's own settings may be enough. Otherwise the failure to arm says more.
-    let tried = tools.try_fence(stage).await;
-    tried.map_err(|why| armed.err().unwrap_or(why))
 }

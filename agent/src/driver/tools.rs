@@ -34,7 +34,7 @@ pub trait OperatorTools: Send + Sync {
     fn try_fence(&self, stage: FenceStage) -> DriverFuture<'_, Result<(), StoreError>>;
 
     /// Makes the instance take no writes after a restart, unless its driver's plan does that. Call
-    /// it only at [`FenceStage::Managed`].
+    /// it only once the service has started, and the agent has taken the instance over.
     ///
     /// # Errors
     /// Why that failed. A retry is safe.

@@ -71,14 +71,24 @@ pub(super) async fn invite(
         .map(|()| Exit::Ok)
 }
 
-/// Checks at the join that the old machine is still dead.
+/// Checks at the join that the old machine is still dead, and may be replaced.
 pub(super) async fn refuse_takeover_of_living(
     ops: &Ops,
     node: &NodeName,
 ) -> Result<(), CommandError> {
     let again = "This machine's server has joined already. Run this command again to finish.";
     let checked = refuse_living(ops, Some(node), None).await;
-    checked.map_err(|why| why.and(again))
+    checked.map_err(|why| why.and(again))?;
+    // During an upgrade, the join may reach a server that does not make this check itself.
+    let kinds = [
+        RecordKind::Settings,
+        RecordKind::Node,
+        RecordKind::Instance,
+        RecordKind::Assignment,
+    ];
+    let state = ops.state(&kinds, &[]).await?;
+    let checked = state.check_replaceable(find_node(&state, &node.into())?);
+    checked.map_err(|why| CommandError::new(OpsErrorKind::Refused, why.to_string()).and(again))
 }
 
 /// A mistyped name would take a healthy machine out of a cluster that has just lost another.

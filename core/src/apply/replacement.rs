@@ -32,8 +32,7 @@ impl State {
     /// Makes the use of a join token fit for the cluster's feature level.
     ///
     /// # Errors
-    /// Level 1 cannot record a replacement, and would take the new machine's join for the exit of
-    /// the old one's primaries. So it refuses to replace a node that has one.
+    /// As [`Self::check_replaceable`], if the token would replace a machine.
     pub fn fit_to_level(&self, redeem: &mut AccessCommand) -> Result<(), Reject> {
         let AccessCommand::Redeem {
             invite,
@@ -53,16 +52,23 @@ impl State {
         let node = invited
             .filter(|invited| name.as_ref().is_none_or(|asked| asked == invited))
             .and_then(|name| self.find_node(&NodeRef::from(&name)));
-        let Some(node) = node.filter(|node| self.would_replace(node, running)) else {
-            return Ok(());
-        };
+        let replaced = node.filter(|node| self.would_replace(node, running));
+        replaced.map_or(Ok(()), |node| self.check_replaceable(node))
+    }
+
+    /// Whether another machine may take this node's place now.
+    ///
+    /// # Errors
+    /// Level 1 cannot record a replacement, and would take the new machine's join for the exit of
+    /// the old one's primaries. So it refuses to replace a node that has one.
+    pub fn check_replaceable(&self, node: &NodeRecord) -> Result<(), Reject> {
         let may_move = |service: &&ServiceName| {
             let primary = self.assignment(service).and_then(|now| now.primary);
             primary.is_some_and(|primary| primary.node == node.id)
                 && self.instances(service).count() > 1
         };
         let services = Detail::first(self.services_on(node.id).filter(may_move));
-        if services.is_empty() {
+        if services.is_empty() || self.has_level(2) {
             return Ok(());
         }
         Err(Reject::new(RejectCode::NodeHoldsPrimary, &node.name)

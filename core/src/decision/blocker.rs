@@ -78,6 +78,9 @@ pub enum Blocker {
     /// Only the primary's agent can stop it, and has not confirmed that. It answers these replicas,
     /// or none could tell.
     NotStopped { service: ServiceName, node: NodeName, replicas: Vec<NodeName> },
+    /// The primary's node has joined with a new key, and nothing proves that its former machine has
+    /// stopped.
+    FormerMachine { service: ServiceName, node: NodeName },
     /// No candidate is proven to hold every acknowledged write. A `storm` demands that proof in
     /// every mode.
     NotProven { service: ServiceName, gap: ProofGap, mode: Mode, storm: bool },
@@ -188,7 +191,9 @@ impl Blocker {
             | Self::LeaseMayRun { .. }
             | Self::NoOtherAgent { .. } => BlockerKind::Watching,
             Self::StillLinked { .. } | Self::AgentSilent { .. } => BlockerKind::AgentGrace,
-            Self::MayLiveOnPledges { .. } | Self::NotStopped { .. } => BlockerKind::NotFenced,
+            Self::MayLiveOnPledges { .. }
+            | Self::NotStopped { .. }
+            | Self::FormerMachine { .. } => BlockerKind::NotFenced,
             Self::NotProven { .. } | Self::MayHaveMore { .. } => BlockerKind::NotProven,
             Self::NoCandidate { .. } => BlockerKind::NoCandidate,
             Self::NoSuchNode { .. }

@@ -188,6 +188,10 @@ impl Blocker {
                 "The old primary {node} is silent, but it may still be taking writes, because no in-sync replica has \
                  confirmed that it stopped supporting {node}. A second primary would cause a split brain."
             ),
+            Self::FormerMachine { node, .. } => format!(
+                "{node} has joined with a new key, so it may be another machine, and the former one may still be \
+                 taking writes. A second primary would cause a split brain."
+            ),
             Self::NotStopped { node, replicas, .. } => format!(
                 "The agent of {node} has not stopped the old primary, which {}. A second primary would cause a split \
                  brain.",
@@ -384,6 +388,10 @@ fn advice(blocker: &Blocker) -> Option<String> {
         Blocker::AgentSilent { node, .. } => format!("Start the agent on {node}."),
         Blocker::MayLiveOnPledges { service, node } => format!(
             "Bring {node} or a replica back. Only if you are sure that {node} is off, run `tenure failover {service} \
+             --fenced`."
+        ),
+        Blocker::FormerMachine { service, .. } => format!(
+            "If it is the same machine, or you are sure that the former one is off, run `tenure failover {service} \
              --fenced`."
         ),
         Blocker::NotStopped { service, node, .. } => format!(

@@ -100,6 +100,9 @@ has_read_every_file() { if grep -iE 'cannot read|damaged|format version' agent.l
 ## The cluster
 
 epoch() { tenure primary db | grep -oP 'epoch \K\d+'; }
+# It ends before the test's timeout, so that it can say what is wrong.
+await_ok() { tenure status --wait --deadline 50s; }
+has_left_epoch() { [ "$(epoch)" -gt "$1" ]; }
 is_primary() { tenure primary db | grep "node $1"; }
 has_level() { tenure cluster versions --json | grep "^  \"feature_level\": $1,"; }
 # While the versions differ, the health may rightly be a warning.

@@ -74,9 +74,12 @@ pub(super) fn judge(view: &View<'_>, observed: &Observed, cut_off: CutOff) -> As
 fn replaced(view: &View<'_>, observed: &Observed, primary: Member) -> Assessment {
     let node = view.ctx.name_of(primary.node);
     let last_heard = view.primary().map(|known| known.heard_at);
+    // The leader forgets the old machine at the join, which it admits only after a silent lease.
+    let (lease, _) = view.intervals();
+    let silent_since = observed.failed_since.unwrap_or(view.now).before(lease);
     Assessment::Failed(Failed {
         cause: Cause::NodeLost,
-        base: last_heard.or(observed.failed_since).unwrap_or(view.now),
+        base: last_heard.unwrap_or(silent_since),
         fence: None,
         evidence: vec![Evidence::Replaced { node }],
     })
@@ -279,10 +282,13 @@ pub(super) fn stops_with_its_lease(view: &View<'_>) -> Result<(), Blocker> {
     let Some(primary) = view.primary_node().filter(needs_agent) else {
         return Ok(());
     };
-    if view.is_primary_missed() && !is_replaced {
+    let (service, node) = (view.name.clone(), view.ctx.name_of(primary));
+    if is_replaced {
+        return Err(Blocker::FormerMachine { service, node });
+    }
+    if view.is_primary_missed() {
         return Ok(());
     }
-    let (service, node) = (view.name.clone(), view.ctx.name_of(primary));
     Err(Blocker::NotStopped {
         service,
         node,

@@ -95,9 +95,11 @@ impl Failover {
         }
         self.change.mark(Phase::Surveyed, view.now);
         if survey.may_live_on_pledges(view, fence) {
-            return Err(Blocker::MayLiveOnPledges {
-                service: view.name.clone(),
-                node: view.ctx.name_of(self.change.primary.node),
+            let service = view.name.clone();
+            let node = view.ctx.name_of(self.change.primary.node);
+            return Err(match view.is_primary_replaced() {
+                true => Blocker::FormerMachine { service, node },
+                false => Blocker::MayLiveOnPledges { service, node },
             });
         }
         let decision = self.decide(view, observed, survey)?;

@@ -20,7 +20,9 @@ pub(super) fn uncovered<'a>(
     let (assignment, bounds) = (input.assignment, &input.assignment.bounds.0);
     let instances = input.candidates.iter().filter(|candidate| {
         let bound = bounds.get(&candidate.node);
-        let is_dropped = !assignment.is_member(candidate.node) && candidate.has_reported;
+        // An instance that was removed and added again has a bound, but no report.
+        let may_have_data = candidate.has_reported || bound.is_some();
+        let is_dropped = !assignment.is_member(candidate.node) && may_have_data;
         bound.is_some_and(|bound| bound.is_on_former_machine)
             || (is_dropped && !candidate.is_back())
     });

@@ -45,7 +45,11 @@ pub(super) fn has_kept_all(
         assignment.is_member(other.node) && other.is_back() && other.position != Position::Empty
     });
     let needed = assignment.acks.min(count(assignment.acknowledgers()));
+    // A machine that was rebuilt from a snapshot brings the identity along, but not the later
+    // writes.
+    let bound = assignment.bounds.0.get(&own.node);
     assignment.names(own.node, own.data)
+        && !bound.is_some_and(|bound| bound.is_on_former_machine)
         && own.position.history().is_some()
         && !is_behind
         && count(are_back) >= needed

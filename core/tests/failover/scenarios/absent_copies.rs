@@ -2,7 +2,7 @@
 
 use super::{begun, done};
 use crate::failover::world::{Setup, World, policy};
-use crate::fixture::node_name;
+use crate::fixture::{add_instance, node_name};
 use tenure_core::decision::ProofGap;
 use tenure_core::{Command, Ground, Millis, Mode, NodeId, NodeRef, Position};
 
@@ -81,6 +81,9 @@ fn removing_the_instance_gives_no_copy_up_but_a_reseed_does() {
         expected,
     });
     assert_awaits_n2(&mut world);
+    let mut added_again = world.clone();
+    added_again.must(add_instance(added_again.services[0].as_str(), 2, 100));
+    assert_awaits_n2(&mut added_again);
     world.reseed(1);
     world.run_until(Millis(2_000), |world| world.epoch() == 2);
     assert!(world.assignment().bounds.0.is_empty());

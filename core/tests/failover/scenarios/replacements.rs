@@ -4,7 +4,7 @@ use super::{begun, done, world};
 use crate::failover::world::{Setup, World, policy};
 use crate::fixture::node_name;
 use std::sync::Arc;
-use tenure_core::decision::{Evidence, ProofGap};
+use tenure_core::decision::{Blocker, Evidence, ProofGap};
 use tenure_core::{FenceProof, Millis, Mode, NodeId, NodeRecord, Record, Replacement};
 
 /// An empty machine uses a join token for the node, and joins.
@@ -59,4 +59,23 @@ fn the_answer_of_a_new_machine_does_not_stand_for_the_data_of_the_former_one() {
     world.run(Millis(60_000));
     let (nodes, best) = (vec![node_name("n2")], node_name("n1"));
     assert_eq!(world.gap(), Some(ProofGap::CopyAway { nodes, best }));
+}
+
+#[test]
+fn a_replaced_primary_that_was_the_only_member_needs_the_word_of_an_operator() {
+    let mut world = begun(&Setup::of(4, 2, policy(Mode::SYNCHRONOUS)));
+    world.power_off(2);
+    world.run_until(Millis(8_000), |world| world.assignment().in_sync.len() == 1);
+    world.set_mode(Mode::ASYNCHRONOUS);
+    replace(&mut world, 1);
+    world.power_on(2).expect("a leader");
+    world.run(Millis(30_000));
+    let blocked = world.blocked();
+    assert!(
+        matches!(blocked, Some(Blocker::FormerMachine { .. })),
+        "{blocked:?}"
+    );
+    world.failover(Some(2), true, true);
+    world.run_until(Millis(2_000), |world| world.moved_to(2));
+    assert_eq!(world.receipt().account.fence, FenceProof::Operator);
 }

@@ -4,7 +4,7 @@
 //! nothing, because all of this happens with its own rights.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -24,7 +24,8 @@ use super::options;
 /// The names of a server's process.
 pub(crate) const PROGRAMS: &[&str] = &["mariadbd", "mysqld"];
 /// The variables that decide which files and groups the program reads, and whether it runs at all.
-const ENVIRONMENT: [&str; 5] = [
+const ENVIRONMENT: [&str; 6] = [
+    "PWD",
     "HOME",
     "LD_LIBRARY_PATH",
     "MARIADB_HOME",
@@ -153,6 +154,12 @@ impl Server {
             .map_err(unknown)?
     }
 
+    /// Where a relative `--defaults-file` lies. The process has since moved to its data directory.
+    fn started_in(&self) -> &Path {
+        let named = self.environment.get(OsStr::new("PWD"));
+        named.map_or(Path::new("/"), Path::new)
+    }
+
     /// Call it with the server's rights, because the program skips a file that it cannot read.
     async fn options_in_files(&self) -> Result<Vec<String>, Hazard> {
         // MySQL takes `--no-defaults --print-defaults` for the order to start.
@@ -172,7 +179,7 @@ impl Server {
             .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
             .envs(&self.environment)
-            .current_dir("/")
+            .current_dir(self.started_in())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());

@@ -107,6 +107,21 @@ fn a_primary_with_its_identity_has_a_proof_if_enough_members_are_back_and_none_h
     }
 }
 
+/// It was rebuilt from a snapshot, which has the identity that the log names.
+#[test]
+fn a_primary_on_another_machine_has_not_kept_its_data() {
+    let mut message = all_restarted(["h:100", "h:80", "h:70"]);
+    message.of(1).data = Some(DATA);
+    assert_eq!(outcome(&message), Ok((1, Completeness::Kept)));
+    let former = crate::DataBound {
+        is_on_former_machine: true,
+        ..Default::default()
+    };
+    message.assignment.bounds.0.insert(NodeId(1), former);
+    let (nodes, best) = (vec![name(1)], name(1));
+    assert_eq!(outcome(&message), Err(ProofGap::CopyAway { nodes, best }));
+}
+
 #[test]
 fn the_best_survivor_has_the_most_data() {
     for (positions, expected) in [
