@@ -40,8 +40,11 @@ impl DataBound {
         let epoch = |position: &Position| position.history().and_then(HistoryId::epoch);
         let epochs = epoch(position).zip(epoch(&self.position));
         let test_writes = test_write.zip(self.test_write);
+        // A replica may name a history before it has reached the point at which that began.
+        let mut ancestry = position.ancestry().iter();
+        let has_reached_epoch = ancestry.all(|ancestor| position.offset() >= Some(ancestor.until));
         position.covers(&self.position)
-            || epochs.is_some_and(|(own, bound)| own > bound)
+            || (has_reached_epoch && epochs.is_some_and(|(own, bound)| own > bound))
             || test_writes.is_some_and(|(own, bound)| own > bound)
     }
 }
@@ -86,7 +89,7 @@ impl<'b, C> Decode<'b, C> for DataBounds {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Epoch, position::tests::position};
+    use crate::{Ancestor, Epoch, position::tests::position};
 
     #[test]
     fn a_bound_is_covered_by_its_position_or_by_anything_written_later() {
@@ -127,5 +130,11 @@ mod tests {
         };
         assert!(bound.is_covered_by(&in_epoch(9), None));
         assert!(!bound.is_covered_by(&in_epoch(2), None));
+        // The fork lies before the bound, because the primary had writes that no replica got.
+        for (offset, is_covered) in [(7, false), (8, true)] {
+            let [history, own] = [3, 4].map(|epoch| HistoryId::of_epoch(Epoch(epoch)));
+            let position = Position::descended(own, offset, [Ancestor { history, until: 8 }]);
+            assert_eq!(bound.is_covered_by(&position, None), is_covered);
+        }
     }
 }

@@ -130,6 +130,8 @@ pub async fn a_failover_waits_for_no_backup_and_no_long_statement(dialect: Diale
         )
         .await;
     deployment.kill(primary);
+    let receipt = deployment.receipt(epoch.next()).await;
+    assert_eq!(receipt.to.node.0, 2, "{receipt:?}");
     deployment.serves_after(epoch).await;
     let after = deployment.load().await;
     after.acknowledged(20).await;
