@@ -46,10 +46,10 @@ impl Data {
     }
 
     fn holding(self) -> Holding {
-        match self.position() {
-            Position::Empty => Holding::Empty,
-            position => Holding::Data {
-                position,
+        match self == Self::Empty {
+            true => Holding::Empty,
+            false => Holding::Data {
+                position: self.position(),
                 follows: false,
             },
         }

@@ -119,6 +119,7 @@ impl Case {
 
 /// Each search has the least bounds that it needs, so that all of them fit into `cargo test`.
 #[rustfmt::skip]
+#[expect(clippy::too_many_lines, reason = "one line for each rule")]
 pub fn cases() -> Vec<Case> {
     use Rule::*;
     let data = |rule, (mode, nodes, restarts), says| {
