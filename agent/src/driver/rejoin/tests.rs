@@ -344,14 +344,17 @@ fn r11_a_rejoin_goes_on_by_itself() {
     whenever(
         |case| {
             let evidence = &case.evidence;
-            let is_lost = matches!(evidence.data, OwnData::LostByPrimary { .. });
+            let needs_order = matches!(
+                evidence.data,
+                OwnData::LostByPrimary { .. } | OwnData::Foreign { .. }
+            );
             evidence.goal == GoalAge::Current
                 && evidence.on_diverged == OnDiverged::SaveAndResync
                 && evidence.acknowledging == Acknowledging::NotNeeded
                 && evidence.failed_copy.is_none()
                 && (evidence.is_ordered
                     || case.has_nothing_to_lose()
-                    || (case.is_kept() && !is_lost))
+                    || (case.is_kept() && !needs_order))
         },
         |case| {
             seen.insert(case.does);
