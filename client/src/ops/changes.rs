@@ -737,6 +737,7 @@ fn is_too_early(why: &Error) -> bool {
                     ..
                 }
                 | Blocker::Busy { .. }
+                | Blocker::Overtaken
                 | Blocker::NoQuorum
                 | Blocker::NotLeading
         )
@@ -782,7 +783,9 @@ fn awaited_before_start(why: &Error, service: &ServiceName, node: &NodeRef) -> S
             format!("the agent on {other} to report whether {service} has data there")
         }
         Some(Blocker::Busy { .. }) => "another change of the primary to end".to_owned(),
-        Some(Blocker::NoQuorum | Blocker::NotLeading) | None => "Tenure's leader".to_owned(),
+        Some(Blocker::NoQuorum | Blocker::NotLeading | Blocker::Overtaken) | None => {
+            "Tenure's leader".to_owned()
+        }
         Some(_) => format!("the agent on {node} to report that {service} is running"),
     }
 }
