@@ -403,6 +403,8 @@ async fn a_topology_file_is_enough() {
         .await;
     println!("in control after {:.1?}", began.elapsed());
     is_undisturbed(&mut deployment).await;
+    let finalize = "until tenure status | grep upgrade-not-finalized; do sleep 0.1; done; tenure cluster finalize";
+    deployment.paste([1], finalize).await;
     deployment.follow(section("Add two servers")).await;
     fails_over(&mut deployment).await;
 }
