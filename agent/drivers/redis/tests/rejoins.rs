@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Instant;
 
 use tenure_client::store::{Observed, Proof, Reconciler, StoreError};
-use tenure_core::Rejoin;
+use tenure_core::{Rejoin, Writes};
 
 use super::server::Server;
 use super::setup::{
@@ -276,6 +276,34 @@ async fn a_restarted_primary_with_an_unknown_history_is_saved_whole() {
     assert!(copy.client().ask(&["GET", "only"]).is("here"));
     see_linked(&mut pair.driver).await;
     assert!(pair.old.client().ask(&["GET", "only"]).short() == "nil");
+}
+
+/// The agent knows that the file had a test write, so these data were put there by somebody else.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_former_primary_that_restarts_without_its_test_write_keeps_its_data() {
+    let mut pair = Pair::start(PLAIN, &["--appendonly", "yes", "--save", ""]).await;
+    see(&mut pair.driver, "a test write", |seen| {
+        seen.writes == Writes::Confirmed
+    })
+    .await;
+    pair.driver.observe().await;
+    pair.part().await;
+    pair.promote_by_hand().await;
+    pair.old.kill();
+    std::fs::remove_dir_all(pair.old.path().join("appendonlydir")).unwrap();
+    let other = "*3\r\n$3\r\nSET\r\n$6\r\ntheirs\r\n$1\r\n1\r\n";
+    std::fs::write(pair.old.path().join("appendonly.aof"), other).unwrap();
+    pair.old.launch();
+    assert_eq!(pair.driver.observe().await.role, Observed::Fenced);
+    let until = Instant::now() + BOUND;
+    let refusal = loop {
+        match pair.follow().await {
+            Err(StoreError::UnderWay { .. }) if Instant::now() < until => {}
+            other => break format!("{other:?}"),
+        }
+    };
+    assert!(refusal.contains("keeps its data"), "{refusal}");
 }
 
 #[tokio::test]

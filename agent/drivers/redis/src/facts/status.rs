@@ -33,6 +33,8 @@ pub(crate) struct Status {
     /// Whether the probe's key is among them. A replica without a link may refuse reads; then the
     /// key counts as data.
     pub(crate) is_probed: bool,
+    /// Whether Redis has said that it does not have that key.
+    pub(crate) lacks_probe: bool,
     /// The value of the probe's key. None if there is none, or if the reading did not ask for it.
     pub(crate) test_write: Option<TestWrite>,
     /// As `ROLE` shows it: `connect` while Redis waits to try again, `connected` when the link is

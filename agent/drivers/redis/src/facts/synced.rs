@@ -67,6 +67,7 @@ mod tests {
             dropped_keys: 0,
             is_failing_over: false,
             is_probed: true,
+            lacks_probe: false,
             test_write: Some(TestWrite {
                 epoch: Epoch(1),
                 number,

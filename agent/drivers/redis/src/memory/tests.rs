@@ -52,6 +52,7 @@ fn answers(run: &str, replication: &str) -> Answers {
         dropped_keys: 0,
         is_failing_over: false,
         is_probed: false,
+        lacks_probe: false,
         test_write: None,
         link: String::new(),
         link_silent_s: 0,

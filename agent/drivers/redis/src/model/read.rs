@@ -173,6 +173,7 @@ impl Server {
             is_failing_over: false,
             link_silent_s: 0,
             is_probed: false,
+            lacks_probe: false,
             test_write: store.test_write().filter(|_| has_test_write),
             link: link.to_owned(),
             config,

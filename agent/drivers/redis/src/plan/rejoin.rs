@@ -247,7 +247,7 @@ impl Rejoining<'_> {
     fn has_data_of_service(&self) -> bool {
         let notes = &self.facts.notes;
         (notes.role.is_some() || notes.followed.is_some())
-            && (self.facts.own.is_probed || !notes.is_test_write_saved)
+            && !(self.facts.own.lacks_probe && notes.is_test_write_saved)
     }
 
     /// Whether the instance has all its data from this very primary, so that they need no save.

@@ -62,6 +62,7 @@ fn facts() -> Facts {
             is_failing_over: false,
             link_silent_s: 0,
             is_probed: true,
+            lacks_probe: false,
             link: String::new(),
             config: config.map(|(name, value)| (name, value.to_owned())).into(),
             test_write: None,

@@ -100,6 +100,7 @@ pub(super) fn parse_in(scope: Scope, answers: &Replies) -> Result<Status, Answer
         dropped_keys: 0,
         is_failing_over: false,
         is_probed: false,
+        lacks_probe: false,
         test_write: None,
         link: String::new(),
         link_silent_s: 0,
@@ -120,6 +121,9 @@ pub(super) fn parse_in(scope: Scope, answers: &Replies) -> Result<Status, Answer
         is_probed: answers
             .get(role + 1)
             .is_ok_and(|reply| *reply == Value::Int(1)),
+        lacks_probe: answers
+            .get(role + 1)
+            .is_ok_and(|reply| *reply == Value::Int(0)),
         test_write: test_write(answers, role + 1),
         link: link.and_then(text).unwrap_or_default(),
         link_silent_s: link_silent_s(&answers.text(1)?),
