@@ -11,7 +11,8 @@ use crate::driver::{FenceStage, OperatorTools};
 
 /// A trial may start the helper and the database's program, so it is rarer than the other tests.
 const EVERY: Duration = Duration::from_secs(8);
-/// The pause after a first failure, which may come from a change of role or a restart.
+/// The pause after a first failure, which may come from a change of role or a restart, and while
+/// the instance does not serve.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// The pause while a reported failure lasts.
 const REPEAT_EVERY: Duration = Duration::from_secs(3);
@@ -60,7 +61,7 @@ pub(super) async fn repeat(
         let pause = match outcome {
             Ok(()) => {
                 report(None);
-                EVERY
+                now.tries.map_or(AGAIN_AFTER, |_| EVERY)
             }
             Err(why) if had_failed => {
                 report(Some(why.to_string()));
@@ -68,7 +69,9 @@ pub(super) async fn repeat(
             }
             Err(_) => AGAIN_AFTER,
         };
-        if let Ok(Err(_closed)) = timeout(pause, duty.changed()).await {
+        // Every change of role changes the health too. A trial at that moment would delay the move.
+        let must_arm = duty.wait_for(|next| next.arms != now.arms);
+        if let Ok(Err(_closed)) = timeout(pause, must_arm).await {
             return;
         }
     }
