@@ -27,7 +27,7 @@ move_from_sentinel() {
     fill="$fill; s/NODE/node-10-0-0-1/" type_block 1 "${page[@]}" 5
     for n in 1 2 3; do
         imported "server-$n.toml" | on $n 'cat >> /etc/tenure/server.toml'
-        type_block $n "${page[@]}" 6
+        fill="s/--id ID/--id $n/" type_block $n "${page[@]}" 6
     done
     type_lines 1 "$(quoted guides/sentinel 'tenure resume')"
     await sentinel_ports_name "10.0.0.1:$port"
