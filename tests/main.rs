@@ -11,7 +11,6 @@ mod breakages;
 mod calls;
 mod chaos;
 mod copies;
-mod demo;
 mod linearizable;
 mod logs;
 mod many_services;

@@ -27,7 +27,7 @@ jobs:
           cargo test --locked --package tenure-host --target x86_64-unknown-linux-musl
           # Some tests look for the program in PATH, by its usual name.
           install -D target/dist/*-static target/static/tenure
-          TENURE_PROGRAM=$PWD/target/static/tenure cargo test --locked --test e2e
+          TENURE_PROGRAM=$PWD/target/static/tenure cargo test --locked --test e2e --test demo
       - uses: actions/upload-artifact@v4
         with:
           name: release
