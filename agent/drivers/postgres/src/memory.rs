@@ -44,8 +44,8 @@ const OPENS_WITHIN: Millis = Millis(2_000);
 #[derive(Debug)]
 pub(crate) enum Answers {
     Running(Box<RunningAnswer>),
-    /// Any other state, which the memory has nothing to add to.
-    Other(ServerState),
+    /// Any other state, and a new reading of its primary if there is one.
+    Other(ServerState, Option<Box<Snapshot>>),
 }
 
 #[derive(Debug)]
@@ -128,6 +128,7 @@ impl Memory {
                 fetched: None,
                 is_left_stopped: false,
                 is_slow_to_open: false,
+                lacks_slot: false,
                 is_pooler_paused: false,
             },
             process: OfProcess::default(),
@@ -211,20 +212,39 @@ impl Memory {
         self.pooler_paused_until.take_if(|until| now >= *until);
         self.known.is_pooler_paused = self.pooler_paused_until.is_some();
         self.handed_over.take_if(|(_, until)| now >= *until);
-        let is_starting = matches!(answers, Answers::Other(ServerState::Starting));
+        let is_starting = matches!(answers, Answers::Other(ServerState::Starting, _));
         self.starting_since = is_starting.then(|| self.starting_since.unwrap_or(now));
         self.known.is_slow_to_open = self
             .starting_since
             .is_some_and(|since| now.since(since) >= OPENS_WITHIN);
         let server = match answers {
             Answers::Running(answer) => {
+                self.known.lacks_slot = false;
                 ServerState::Running(Box::new(self.of_running(*answer, now)))
             }
-            Answers::Other(state) => self.of_absent(state),
+            Answers::Other(state, primary) => {
+                if let Some(primary) = primary.filter(|primary| !primary.status.in_recovery) {
+                    self.see_own_slot(&primary);
+                }
+                self.of_absent(state)
+            }
         };
         Reading {
             server,
             known: self.known.clone(),
+        }
+    }
+
+    /// After a rewind, a server may need more WAL before it opens. Without its slot it would wait
+    /// for that for ever, and its agent cannot log in to find out how far it has come.
+    fn see_own_slot(&mut self, primary: &Snapshot) {
+        let known = &mut self.known;
+        known.lacks_slot = !primary
+            .status
+            .keeps_wal_for(&known.settings.instance.endpoint);
+        let is_written = matches!(known.notes.replacement, Some(Replacement::Written { .. }));
+        if known.lacks_slot && known.is_slow_to_open && is_written {
+            known.notes.replacement = Some(Replacement::Begun);
         }
     }
 

@@ -165,7 +165,11 @@ impl Postgres {
             (Err(error @ Error::Connection(_)), Purpose::Goal(..)) => {
                 return Err(error.about(&self.connector.endpoint, "reading its state"));
             }
-            (Err(error), _) => return Ok(Answers::Other(self.without_answer(error).await)),
+            (Err(error), _) => {
+                let state = self.without_answer(error).await;
+                let primary = self.primary_watch.as_mut().and_then(PrimaryWatch::news);
+                return Ok(Answers::Other(state, primary.map(Box::new)));
+            }
         };
         self.supervisor.note_running();
         let primary = match purpose {

@@ -180,6 +180,8 @@ pub(crate) struct Known {
     pub(crate) is_left_stopped: bool,
     /// Whether the server has been starting for longer than is usual.
     pub(crate) is_slow_to_open: bool,
+    /// Whether its primary keeps no WAL for the server, as read while the server was not open.
+    pub(crate) lacks_slot: bool,
     /// Whether the pooler is paused for a switchover that may still go on.
     pub(crate) is_pooler_paused: bool,
 }

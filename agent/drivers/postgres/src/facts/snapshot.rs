@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tenure_core::Position;
+use tenure_core::{Endpoint, Position};
 
 use super::history::History;
-use super::names::{PREFIX, StandbyList, slot_of_name};
+use super::names::{PREFIX, StandbyList, slot_of, slot_of_name};
 use super::wal::{Lsn, SegmentSize};
 
 /// A setting that the agent changes with `ALTER SYSTEM`.
@@ -185,6 +185,12 @@ impl Status {
 
     pub(crate) fn slot(&self, name: &str) -> Option<&Slot> {
         self.slots.iter().find(|slot| slot.name == name)
+    }
+
+    /// Whether the instance at `standby` has a slot here with which it can stream.
+    pub(crate) fn keeps_wal_for(&self, standby: &Endpoint) -> bool {
+        self.slot(&slot_of(standby))
+            .is_some_and(|slot| slot.keeps_from.is_some() || slot.is_active)
     }
 
     pub(crate) fn has_failover_slots(&self) -> bool {

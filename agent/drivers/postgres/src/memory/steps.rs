@@ -152,6 +152,7 @@ impl Memory {
             }
             Step::ResumePooler(_) => self.pooler_paused_until = None,
             Step::Depose(_) => self.former = None,
+            Step::ReserveSlot(_) => self.known.lacks_slot = false,
             Step::Attach(link, permit) => {
                 notes.rejoin.note(permit);
                 (notes.link, notes.needs_copy) = (Some(link.clone()), None);
@@ -179,7 +180,6 @@ impl Memory {
             | Step::AwaitPromotion
             | Step::EndReaders
             | Step::EndSenders(_)
-            | Step::ReserveSlot(_)
             | Step::WakeReceiver
             | Step::CheckpointPrimary(_)
             | Step::Slots(_)

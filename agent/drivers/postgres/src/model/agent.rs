@@ -33,12 +33,12 @@ impl Cluster {
         }
     }
 
-    /// What the server answers. `primary` reads its primary, given its own answer.
+    /// What the server answers. `primary` reads its primary, given its own answer if it has one.
     fn answers(
         &self,
         world: &mut World,
         node: u64,
-        primary: impl FnOnce(&World, &Snapshot) -> Option<Result<Snapshot, String>>,
+        primary: impl FnOnce(&World, Option<&Snapshot>) -> Option<Result<Snapshot, String>>,
     ) -> Answers {
         let (instance, now) = (&self.instances[&node], world.now);
         let store = world.store_at(self.at(node));
@@ -71,7 +71,7 @@ impl Cluster {
                 };
                 let own = self.snapshot(world, node);
                 return Answers::Running(Box::new(RunningAnswer {
-                    primary: primary(world, &own),
+                    primary: primary(world, Some(&own)),
                     own,
                     postmaster: Postmaster {
                         pid: 1,
@@ -85,7 +85,8 @@ impl Cluster {
                 }));
             }
         };
-        Answers::Other(state)
+        let primary = primary(world, None).and_then(Result::ok);
+        Answers::Other(state, primary.map(Box::new))
     }
 
     pub(super) fn read_for(
@@ -109,10 +110,10 @@ impl Cluster {
         }
         let answers = self.answers(world, node, |world, own| {
             let memory = &self.instances[&node].memory;
-            let primary = memory.primary_to_read(own, goal, aspect)?;
+            let primary = memory.primary_to_read(own?, goal, aspect)?;
             Some(self.read_primary(world, node, primary))
         });
-        if let Answers::Other(ServerState::Stopped(_) | ServerState::Unanswered(_)) = answers {
+        if let Answers::Other(ServerState::Stopped(_) | ServerState::Unanswered(_), _) = answers {
             return Err(refused("the server does not answer"));
         }
         let reading = self.instance(node).memory.interpret(answers, world.now);

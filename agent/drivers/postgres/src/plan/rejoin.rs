@@ -20,7 +20,7 @@ use tenure_core::{CopyNeed, Endpoint, Epoch, ReplicaKind, wording};
 use super::{SOON, Step, Tail, changes_for, detach, lacks_passfile, unsettled, wait};
 use crate::facts::history::Kinship;
 use crate::facts::jobs::Job;
-use crate::facts::names::{slot_of, standby_name};
+use crate::facts::names::standby_name;
 use crate::facts::snapshot::{Setting, Snapshot};
 use crate::facts::wal::Lsn;
 use crate::facts::{Facts, Known, Link};
@@ -343,6 +343,9 @@ pub(super) fn replace_unread(
     open: Option<&Intent>,
 ) -> Next<Step> {
     match decide(known, target, &Finding::damaged(), GoalAge::Current) {
+        RejoinDecision::Copy(_) if known.lacks_slot => {
+            Next::step(StepKind::Role, Step::ReserveSlot(target.primary.clone()))
+        }
         RejoinDecision::Copy(permission) => copy(known, target, permission, open),
         RejoinDecision::Block(why) => Next::Blocked(why),
         RejoinDecision::Wait(why) => Next::NotYet(why),
@@ -415,11 +418,10 @@ impl Situation<'_> {
 
     /// What the instance lacks to get WAL from the primary.
     fn prepare(&self) -> Option<Next<Step>> {
-        let slot = slot_of(&self.known.settings.instance.endpoint);
-        let slot = self.primary.status.slot(&slot);
+        let here = &self.known.settings.instance.endpoint;
         let step = if lacks_passfile(self.facts, self.known) {
             Step::WritePassfile
-        } else if slot.is_none_or(|slot| slot.keeps_from.is_none() && !slot.is_active) {
+        } else if !self.primary.status.keeps_wal_for(here) {
             Step::ReserveSlot(self.target.primary.clone())
         } else {
             return None;

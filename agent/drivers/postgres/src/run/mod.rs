@@ -266,16 +266,19 @@ impl Postgres {
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
         let failed = |why: Error| why.about(primary, "creating a slot");
-        let (to, connection) = self
-            .upstream
-            .take()
-            .ok_or_else(|| failed(ConnectionError::claim_lost().into()))?;
+        let connection = match self.upstream.take().filter(|(to, _)| to == primary) {
+            Some((_, kept)) => kept,
+            None => {
+                let connector = self.connector.to(primary);
+                connector.open(Session::Other).await.map_err(failed)?
+            }
+        };
         let slot = slot_of(&self.settings.instance.endpoint);
         let statements = [sql::drop_slot(&slot), sql::create_slot(&slot)];
         send(&connection, &statements, access)
             .await
             .map_err(failed)?;
-        self.upstream = Some((to, connection));
+        self.upstream = Some((primary.clone(), connection));
         Ok(())
     }
 
