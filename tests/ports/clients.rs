@@ -152,7 +152,10 @@ async fn every_client_follows_the_primary_and_loses_no_acknowledged_write() {
     let follower = (deployment.leader().await.expect("a leader") + 1) % 3;
     let mut sentinel = Raw::open(rig.sentinels[follower]);
     // The leader may cancel a switchover on a busy machine.
-    shows("+OK", || sentinel.ask("SENTINEL FAILOVER mymaster")).await;
+    shows("+OK", || {
+        sentinel.ask("SENTINEL FAILOVER mymaster COORDINATED")
+    })
+    .await;
     let second = deployment.replicating().await.expect("a primary");
     assert_ne!(second, first);
     let old = deployment.store(second).address();

@@ -89,7 +89,7 @@ const VERBS: &[(&str, usize, usize, Verb)] = &[
     ("sentinel|slaves", 1, 1, Verb::About(Question::Replicas)),
     ("sentinel|sentinels", 1, 1, Verb::About(Question::Servers)),
     ("sentinel|ckquorum", 1, 1, Verb::About(Question::Quorum)),
-    ("sentinel|failover", 1, 1, Verb::About(Question::Failover)),
+    ("sentinel|failover", 1, 2, Verb::About(Question::Failover)),
     // Valkey's names.
     ("sentinel|primaries", 0, 0, Verb::Primaries),
     ("sentinel|get-primary-addr-by-name", 1, 1, Verb::Address),
@@ -133,6 +133,13 @@ pub(super) fn find<'a>(
         };
     if !(least..=most).contains(&arguments.len()) {
         return Err(miscounted(name));
+    }
+    // Valkey's option asks for a move without a loss, which every switchover is.
+    if let ("sentinel|failover", [service, option]) = (name, arguments) {
+        return match option.eq_ignore_ascii_case(b"coordinated") {
+            true => Ok((name, verb, std::slice::from_ref(service))),
+            false => Err("ERR Unknown failover option specified".to_owned()),
+        };
     }
     Ok((name, verb, arguments))
 }
