@@ -1,4 +1,4 @@
-//! The shell scripts of the packages and of the tests.
+//! The scripts of the packages and of the tests.
 
 use std::process::Command;
 
@@ -15,4 +15,13 @@ fn the_shell_scripts_pass_shellcheck() {
         .current_dir(in_repository(""))
         .status();
     assert!(status.expect("a shell").success());
+}
+
+#[test]
+#[ignore = "needs ruff"]
+fn the_drivers_in_python_pass_ruff() {
+    let mut ruff = testkit::tools::command("ruff");
+    ruff.args(["check", "--no-cache", "tests/apps/timeouts"]);
+    let status = ruff.current_dir(in_repository("")).status();
+    assert!(status.expect("it starts").success());
 }

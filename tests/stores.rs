@@ -9,6 +9,7 @@ pub mod load;
 pub mod memory;
 pub mod operators;
 pub mod scenarios;
+mod timeouts;
 pub mod vouching;
 
 /// Makes a test of each function, and passes it `$argument`. `$tier` is `#[ignore]` with its

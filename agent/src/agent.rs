@@ -180,7 +180,8 @@ impl Startup {
         let (mut audits, mut comparers) = (Vec::new(), BTreeMap::new());
         for (service, tools) in std::mem::take(&mut self.tools) {
             let (faults, found) = watch::channel(Vec::new());
-            let (comparer, comparisons) = vouch::comparisons();
+            let barrier = watch::Sender::default();
+            let (comparer, comparisons) = vouch::comparisons(barrier.subscribe());
             comparers.insert(service.clone(), comparer);
             let audit = Audit {
                 service,
@@ -188,6 +189,7 @@ impl Startup {
                 name: self.config.node.clone(),
                 tools,
                 faults,
+                barrier,
                 leaving: self.leaving.clone(),
             };
             tasks.spawn(audit.run(client.clone(), comparisons));

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tenure_client::Client;
+use tenure_client::store::WriteAccess;
 use tenure_core::{
     Endpoint, Fault, FaultKind, Filter, Key, NodeId, NodeName, Note, Record, RecordKind,
     ServiceName,
@@ -18,7 +19,9 @@ use tenure_core::{
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::driver::{InspectionFinding, OperatorTools, Profile};
+use crate::driver::{
+    BarrierOffer, FenceStage, InspectionFinding, OperatorTools, Profile, ProtectionStage,
+};
 use crate::vouch::Comparisons;
 
 const EVERY: Duration = Duration::from_secs(4);
@@ -26,6 +29,8 @@ const EVERY: Duration = Duration::from_secs(4);
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 /// The pause while a reported fault lasts.
 const REPEAT_EVERY: Duration = Duration::from_secs(2);
+/// The feature level from which the agent changes a store to protect its commits.
+const PROTECTS_FROM: u32 = 2;
 
 pub(crate) struct Audit {
     pub(crate) service: ServiceName,
@@ -33,6 +38,8 @@ pub(crate) struct Audit {
     pub(crate) name: NodeName,
     pub(crate) tools: Box<dyn OperatorTools>,
     pub(crate) faults: watch::Sender<Vec<Fault>>,
+    /// What the proxies hear with each voucher.
+    pub(crate) barrier: watch::Sender<BarrierOffer>,
     /// The audit follows the service's records anyway, so it also notes an order to leave.
     pub(crate) leaving: watch::Sender<BTreeSet<ServiceName>>,
 }
@@ -49,6 +56,8 @@ struct Others {
     is_standby: bool,
     /// Whether this node's instance serves. Otherwise its own report says why it cannot be read.
     is_serving: bool,
+    is_managed: bool,
+    is_finalized: bool,
     fence_duty: fence::Duty,
 }
 
@@ -101,6 +110,7 @@ impl Audit {
                 RecordKind::Assignment,
                 RecordKind::Instance,
                 RecordKind::Pause,
+                RecordKind::Settings,
             ]
             .into(),
             services: [self.service.clone()].into(),
@@ -128,6 +138,9 @@ impl Audit {
             if let Record::Assignment(assignment) = record {
                 others.primary = assignment.primary.map(|primary| primary.node);
             }
+            if let Record::Settings(settings) = record {
+                others.is_finalized = settings.feature_level >= PROTECTS_FROM;
+            }
         }
         for record in records.values() {
             let Record::Instance(instance) = record else {
@@ -138,7 +151,9 @@ impl Audit {
             if instance.node == self.node {
                 others.is_standby = is_standby;
                 others.is_serving = instance.report.health.serves();
-                others.fence_duty = fence::Duty::of(instance, others.primary.is_some());
+                let has_primary = others.primary.is_some();
+                others.is_managed = FenceStage::of(instance, has_primary) == FenceStage::Managed;
+                others.fence_duty = fence::Duty::of(instance, has_primary);
             } else if instance.report.health.serves()
                 && (is_standby || others.primary == Some(instance.node))
             {
@@ -168,7 +183,29 @@ impl Audit {
         }
     }
 
+    /// Returns the commits that are still at risk.
+    async fn protect_commits(&self, others: &Others) -> Vec<InspectionFinding> {
+        if !others.is_serving {
+            return Vec::new();
+        }
+        let stage = ProtectionStage {
+            is_finalized: others.is_finalized,
+            is_managed: others.is_managed,
+        };
+        let access = WriteAccess::for_protection();
+        match self.tools.protect_commits(stage, &access).await {
+            Ok(protection) => {
+                self.barrier.send_replace(protection.barrier);
+                protection.lacks
+            }
+            Err(why) => vec![InspectionFinding::warning(format!(
+                "the agent cannot make sure that each commit waits for a replica ({why})"
+            ))],
+        }
+    }
+
     async fn round(&self, others: &Others) -> Vec<Fault> {
+        let mut at_risk = self.protect_commits(others).await;
         let theirs = join_all(
             others
                 .endpoints
@@ -182,6 +219,8 @@ impl Audit {
             faults.push(Fault { kind, why });
         };
         let own = own.unwrap_or_else(|why| {
+            // Both failures have one cause.
+            at_risk.clear();
             if others.is_serving {
                 let why = format!("its rights and settings cannot be checked ({why})");
                 add(&FaultKind::Instance(self.service.clone()), &why);
@@ -189,7 +228,7 @@ impl Audit {
             Profile::default()
         });
         let of_others = theirs.iter().flatten().flat_map(|profile| &profile.lacks);
-        for lack in own.lacks.iter().chain(of_others) {
+        for lack in own.lacks.iter().chain(&at_risk).chain(of_others) {
             add(
                 &FaultKind::Instance(self.service.clone()),
                 &self.with_advice(lack),

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_client::pledge::{HELD_FOR, VouchRequest, Voucher};
+use tenure_client::pledge::{BarrierOffer, HELD_FOR, VouchAnswer, VouchRequest, Voucher};
 use tenure_client::runner::SharedState;
 use tenure_core::vouching::{DataEvidence, Discrepancy};
 use tenure_core::{Endpoint, ServiceName};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::driver::OperatorTools;
@@ -24,20 +24,24 @@ const COMPARE_EVERY: Duration = Duration::from_millis(100);
 type Question = (Endpoint, oneshot::Sender<DataEvidence>);
 
 /// The way to the task that compares the node's instance of one service with its primary.
-pub(crate) struct Comparer(mpsc::Sender<Question>);
+pub(crate) struct Comparer {
+    questions: mpsc::Sender<Question>,
+    /// What that task has found that the instance's proxies need.
+    barrier: watch::Receiver<BarrierOffer>,
+}
 
 /// The questions that wait for that task.
 pub(crate) struct Comparisons(mpsc::Receiver<Question>);
 
-pub(crate) fn comparisons() -> (Comparer, Comparisons) {
-    let (ask, asked) = mpsc::channel(WAITING_MAX);
-    (Comparer(ask), Comparisons(asked))
+pub(crate) fn comparisons(barrier: watch::Receiver<BarrierOffer>) -> (Comparer, Comparisons) {
+    let (questions, asked) = mpsc::channel(WAITING_MAX);
+    (Comparer { questions, barrier }, Comparisons(asked))
 }
 
 impl Comparer {
     async fn ask(&self, primary: Endpoint) -> Option<DataEvidence> {
         let (answer, answered) = oneshot::channel();
-        self.0.try_send((primary, answer)).ok()?;
+        self.questions.try_send((primary, answer)).ok()?;
         answered.await.ok()
     }
 }
@@ -91,10 +95,12 @@ pub(crate) fn voucher(
     Box::new(move |request| {
         let witness = witness.clone();
         Box::pin(async move {
-            witness
-                .testify(request)
-                .await
-                .unwrap_or(DataEvidence::Unknown)
+            let comparer = witness.comparers.get(&request.service);
+            let evidence = witness.testify(request).await;
+            VouchAnswer {
+                evidence: evidence.unwrap_or(DataEvidence::Unknown),
+                barrier: comparer.map_or_default(|comparer| comparer.barrier.borrow().clone()),
+            }
         })
     })
 }

@@ -5,7 +5,9 @@
 mod pool;
 mod vouch;
 
-pub use vouch::{HELD_FOR, VouchRequest, Voucher, VoucherSlot};
+pub use vouch::{
+    BarrierOffer, HELD_FOR, LentLogin, VouchAnswer, VouchRequest, Voucher, VoucherSlot,
+};
 
 use crate::Client;
 use crate::servers::connection;
@@ -269,8 +271,7 @@ impl Pledge for PledgeHandler {
     ) -> Result<Response<v1::VouchResponse>, Status> {
         let request = request.into_inner();
         self.callee_in(&request.cluster)?;
-        let evidence = v1::DataEvidence::from(self.voucher.answer(request).await?).into();
-        Ok(Response::new(v1::VouchResponse { evidence }))
+        Ok(Response::new(self.voucher.answer(request).await?.into()))
     }
 
     async fn ask(

@@ -148,6 +148,14 @@ async fn a_storage_node_is_verified_under_its_own_names_but_cannot_pose_as_the_s
         )
     };
     deployment.succeeds_soon(&curl("files.example")).await;
+    let server = &deployment.client.servers()[0].api;
+    let in_browser = format!(
+        r#"tenure access ca show --browser > browser.pem
+        curl -sS --cacert browser.pem --cert "$TENURE_CREDENTIALS" https://{server}/status
+        {} 2>&1 | grep 'permitted subtree violation'"#,
+        curl("files.example").replace("ca.pem", "browser.pem")
+    );
+    deployment.shell(&in_browser, 0).await;
     // This is curl's exit code for a certificate that does not fit.
     deployment.shell(&curl(&of_servers), 60).await;
     deployment.stop().await;

@@ -10,7 +10,7 @@ use testkit::failover::moment::Moment;
 use testkit::failover::network::Host;
 use testkit::failover::writer::Protocol as _;
 use testkit::failover::writers::Writers;
-use testkit::postgres::config::{PROXY, SERVICE, WRITER, as_owner};
+use testkit::postgres::config::{PROXY, SERVICE, WITHOUT_GUARD, WRITER, as_owner};
 use testkit::postgres::link;
 use testkit::postgres::writer::Insert;
 use testkit::process::Process;
@@ -30,7 +30,7 @@ fn free() -> SocketAddr {
     Host::LOOPBACK.free_address().expect("a port")
 }
 
-async fn writer_at(address: SocketAddr) -> Client {
+pub async fn writer_at(address: SocketAddr) -> Client {
     let connect = async || {
         let opened = link::connect(address, WRITER).await;
         opened.map_err(|why| why.to_string())
@@ -156,7 +156,7 @@ async fn the_clients_of_pgbouncer_see_no_error_in_a_switchover() {
     deployment.stop().await;
 }
 
-async fn cancel(token: &CancelToken, address: SocketAddr) {
+pub async fn cancel(token: &CancelToken, address: SocketAddr) {
     let stream = TcpStream::connect(address).await.expect("a connection");
     let sent = token.cancel_query_raw(stream, NoTls).await;
     sent.expect("sent");
@@ -211,7 +211,10 @@ async fn three_writers_at(address: SocketAddr) -> [Client; 3] {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs postgres"]
 async fn the_durable_proxy_reports_no_success_for_a_row_that_no_standby_has() {
-    let (mut deployment, listen) = (Deployment::unattended(Plan::default()).await, free());
+    let (mut deployment, listen) = (
+        Deployment::unattended(Plan::with(WITHOUT_GUARD)).await,
+        free(),
+    );
     for node in ALL {
         let table = deployment.stores[&node].agent_config(SERVICE);
         let table = table.replacen("driver =", "durable_proxies = true\ndriver =", 1);
@@ -224,7 +227,41 @@ async fn the_durable_proxy_reports_no_success_for_a_row_that_no_standby_has() {
             PROXY.password
         );
     deployment.launch_agent(APP, &table).await;
+    protects_its_clients(deployment, listen).await;
+}
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
+async fn without_the_guard_a_proxy_becomes_durable_by_itself() {
+    let (mut deployment, listen) = (Deployment::of(Plan::with(WITHOUT_GUARD)).await, free());
+    let direct = writer_at(deployment.address(1)).await;
+    deployment.named("1 session of app@127.0.0.1").await;
+    drop(direct);
+    let table = proxy(listen, SERVICE, "primary") + "wait = '60s'\n";
+    deployment.launch_agent(APP, &table).await;
+    let early = writer_at(listen).await;
+    deployment.has_durable_proxy().await;
+    early.batch_execute("SELECT 1").await.expect("it is kept");
+
+    let is_saved = |path: &std::path::Path| {
+        std::fs::read_to_string(path).is_ok_and(|text| text.contains("tenure_barrier"))
+    };
+    let saved = async || deployment.agent_files(APP, is_saved).pop();
+    deployment.until("the saved login", saved).await;
+    protects_its_clients(deployment, listen).await;
+}
+
+impl Deployment {
+    /// Waits for a barrier's session that has outlasted the trial of its login.
+    pub async fn has_durable_proxy(&mut self) {
+        let (primary, _) = self.primary().await;
+        let barriers = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'tenure_barrier' \
+            AND query_start > backend_start + interval '0.5 s'";
+        self.shows(primary, barriers, "1").await;
+    }
+}
+
+async fn protects_its_clients(mut deployment: Deployment, listen: SocketAddr) {
     // A request to cancel comes on a connection of its own, which gets no answer.
     let sleeper = writer_at(listen).await;
     let cancelling = async {

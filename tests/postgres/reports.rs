@@ -226,3 +226,17 @@ async fn a_primary_whose_files_were_removed_is_replaced() {
     deployment.all_stream_from(next).await;
     deployment.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
+async fn a_standby_with_an_encrypted_link_is_not_taken_over_without_tls() {
+    let mut deployment = Deployment::unattended(Plan::default()).await;
+    let link = "host=127.0.0.1 port=1 sslmode=verify-full";
+    deployment.set(2, "primary_conninfo", link).await;
+    deployment.restart_agents(&super::deployment::ALL).await;
+    deployment.choose_first().await;
+    deployment.named("sslmode=verify-full").await;
+    deployment.in_sync_at_least(&[1, 3]).await;
+    assert_eq!(deployment.ask(2, "SHOW primary_conninfo").await, link);
+    deployment.stop().await;
+}

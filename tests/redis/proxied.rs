@@ -365,3 +365,100 @@ async fn a_proxy_that_cannot_log_in_is_named() {
     deployment.warns_of("cannot serve clients").await;
     deployment.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn short_connections_past_a_busy_proxy_are_named() {
+    let mut deployment = Deployment::start().await;
+    let address = Host::LOOPBACK.free_address().expect("a port");
+    deployment.start_proxies(address).await;
+    let (wait_ms, timeout, pace) = (None, BOUND, Duration::from_millis(5));
+    let mut writers = Writers::start(
+        Set { wait_ms, timeout },
+        Follower::fixed(address),
+        ["plain"],
+        pace,
+    );
+    let write_directly = async {
+        loop {
+            let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+            socket.bind(([127, 0, 0, 9], 0).into()).expect("bound");
+            let mut direct = socket
+                .connect(deployment.address(1))
+                .await
+                .expect("connected");
+            direct.write_all(b"INCR a\r\n").await.expect("sent");
+            direct.read_u8().await.expect("a reply");
+            drop(direct);
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::select! {
+        () = write_directly => {}
+        () = deployment.warns_of("applications at 127.0.0.9 write") => {}
+    }
+    writers.stop().await;
+    deployment.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn a_switchover_carries_a_state_or_says_that_it_has_not() {
+    let mut deployment = Deployment::start().await;
+    let [first, second] = [(); 2].map(|()| Host::LOOPBACK.free_address().expect("a port"));
+    let tables = [first, second].map(|address| proxy(address, service().as_str(), "primary"));
+    deployment.launch_agent(APP, &tables.concat()).await;
+    let open = async |address| {
+        eventually("a connection", async || link::patient(address).await.ok()).await
+    };
+    let mut pooled = open(first).await;
+    let fill = "for key = 1, 2000 do redis.call('SET', 'key:' .. key, 1) end return 7";
+    let loading = redis::cmd("SCRIPT").arg("LOAD").arg(fill).clone();
+    let hash: String = loading
+        .query_async(&mut open(first).await)
+        .await
+        .expect("loaded");
+    let call = redis::cmd("EVALSHA").arg(hash).arg(0).clone();
+    assert_eq!(call.query_async(&mut pooled).await, Ok(7));
+
+    // A scan goes on through another proxy, and past the proxies.
+    let step = async |address, cursor: u64| {
+        let scan = redis::cmd("SCAN")
+            .arg(cursor)
+            .arg("MATCH")
+            .arg("key:*")
+            .arg("COUNT")
+            .arg(100)
+            .clone();
+        scan.query_async::<(u64, Vec<String>)>(&mut open(address).await)
+            .await
+    };
+    let (mut cursor, mut keys) = (0, std::collections::BTreeSet::new());
+    for address in [first, second, deployment.address(1)].into_iter().cycle() {
+        let found;
+        (cursor, found) = step(address, cursor).await.expect("a step");
+        keys.extend(found);
+        if cursor == 0 {
+            break;
+        }
+    }
+    assert_eq!(keys.len(), 2_000);
+    let (cursor, _) = step(first, 0).await.expect("a step");
+    let mut subscriber = TcpStream::connect(first).await.expect("connected");
+    subscriber
+        .write_all(b"*2\r\n$10\r\nPSUBSCRIBE\r\n$1\r\na\r\n")
+        .await
+        .expect("sent");
+    subscriber.read_u8().await.expect("a reply");
+
+    deployment.switchover_when_possible(None).await;
+    assert_eq!(call.query_async(&mut pooled).await, Ok(7));
+    let error = step(second, cursor).await.expect_err("refused");
+    assert_eq!(error.detail(), Some("invalid cursor"));
+    let ended = tokio::time::timeout(BOUND, subscriber.read_to_end(&mut Vec::new())).await;
+    assert_eq!(
+        ended.expect("it ends").map_err(|why| why.kind()),
+        Err(ErrorKind::ConnectionReset)
+    );
+    deployment.stop().await;
+}

@@ -69,6 +69,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
         "agent/drivers/postgres",
         &["core", "proto/host", "client", "agent", WORLD],
     ),
+    ("agent/drivers/postgres/guard", &[]),
     (
         "agent/drivers/copies",
         &[
@@ -169,6 +170,7 @@ const OWNED: &[(&str, &[&str])] = &[
         &[
             "proto/identity",
             "agent",
+            "agent/drivers/redis",
             "agent/drivers/mysql",
             "agent/drivers/postgres",
             "server",

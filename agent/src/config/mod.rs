@@ -18,7 +18,7 @@ use tenure_core::{
     Attributes, BarrierKind, Endpoint, InstanceRole, NodeName, Note, ServiceName, Zone,
 };
 
-use crate::driver::{Barriers, DriverKind, ProxyBarriers};
+use crate::driver::{BarrierSource, DriverKind, ProxyBarriers};
 
 /// Why a configuration was not accepted. A retry cannot help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -106,6 +106,12 @@ pub(crate) struct ProxyConfig {
     pub(crate) settings: toml::Table,
 }
 
+impl ProxyConfig {
+    pub(crate) fn may_be_durable(&self) -> bool {
+        self.durable && self.role == InstanceRole::Primary
+    }
+}
+
 /// Leaves out the settings, which may hold a password.
 impl std::fmt::Debug for ProxyConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -133,7 +139,7 @@ pub(crate) struct ServiceConfig {
 impl ServiceConfig {
     fn has_barriers_of(&self, kind: &DriverKind) -> bool {
         match kind.barriers {
-            ProxyBarriers::None => false,
+            ProxyBarriers::None | ProxyBarriers::Lent(_) => false,
             ProxyBarriers::Usual(_) => true,
             ProxyBarriers::Optional(_) => self.durable_proxies,
         }
@@ -290,10 +296,13 @@ impl AgentConfig {
 
     /// The barriers that a proxy can send, by the name of the driver. A proxy without a login of
     /// its own has that of this node's instance.
+    ///
+    /// Only those that the proxy is known to need are checked now. It may be unable to read the TLS
+    /// files for the others, and must serve all the same.
     pub(crate) fn barriers(
         &self,
         proxy: &ProxyConfig,
-    ) -> Result<BTreeMap<&'static str, Barriers>, AgentConfigError> {
+    ) -> Result<BTreeMap<&'static str, BarrierSource>, AgentConfigError> {
         let own = self
             .services
             .iter()
@@ -306,12 +315,17 @@ impl AgentConfig {
             let own = own.filter(|service| service.driver == kind.name);
             let mut settings = own.and(self.inherited_by(proxy)).unwrap_or_default();
             settings.extend(proxy.settings.clone());
-            let made = make(settings).map_err(|why| AgentConfigError::Driver {
-                path: self.path.clone(),
-                key: format!("the proxy at {}", proxy.listen),
-                why: why.to_string(),
-            });
-            barriers.insert(kind.name, made?);
+            let source = BarrierSource::new(make, settings);
+            let is_needed =
+                kind.barriers.are_usual() || own.is_some_and(|own| own.has_barriers_of(kind));
+            if is_needed {
+                source.with(None).map_err(|why| AgentConfigError::Driver {
+                    path: self.path.clone(),
+                    key: format!("the proxy at {}", proxy.listen),
+                    why: why.to_string(),
+                })?;
+            }
+            barriers.insert(kind.name, source);
         }
         Ok(barriers)
     }

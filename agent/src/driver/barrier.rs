@@ -2,11 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 
+use serde::Deserialize;
 use tenure_core::Endpoint;
 
-use super::{DriverFuture, Opaque, Sessions, SettingsError};
+use super::settings::{StoreLogin, Tls, TlsSettings, read_secret, typed};
+use super::{DriverFuture, LentLogin, Opaque, PrimaryId, Sessions, SettingsError};
 
 /// Proves that replicas have all that one primary has done so far.
 ///
@@ -27,6 +30,11 @@ pub trait Barrier: Send {
         &'a mut self,
         instances: &'a [Endpoint],
     ) -> DriverFuture<'a, Result<(), Unconfirmed>>;
+
+    /// The process of the confirmed barriers.
+    fn primary(&self) -> PrimaryId {
+        PrimaryId::default()
+    }
 
     /// Returns when the primary's agent announces a pause, in which no barrier can be confirmed.
     /// The agent delays the pause for a bounded time, until the returned value is dropped. Never
@@ -127,8 +135,10 @@ pub enum ProxyBarriers {
     None,
     /// A failover can lose any write without them. A proxy may use the login of its node's agent.
     Usual(MakeBarriers),
-    /// They close a narrow gap at a high cost, so a service asks for them with `durable_proxies`. A
-    /// proxy needs a login of its own.
+    /// Only some instances need them. The agent of such an instance lends the proxies a login.
+    Lent(MakeBarriers),
+    /// The same, but a service can also ask for them with `durable_proxies`. A proxy then needs a
+    /// login of its own.
     Optional(MakeBarriers),
 }
 
@@ -138,7 +148,7 @@ impl ProxyBarriers {
     pub fn maker(self) -> Option<MakeBarriers> {
         match self {
             Self::None => None,
-            Self::Usual(make) | Self::Optional(make) => Some(make),
+            Self::Usual(make) | Self::Lent(make) | Self::Optional(make) => Some(make),
         }
     }
 
@@ -151,3 +161,73 @@ impl ProxyBarriers {
 
 /// Checks a proxy's table `settings`, and makes its barriers.
 pub type MakeBarriers = fn(toml::Table) -> Result<Barriers, SettingsError>;
+
+/// Makes the barriers of one driver for one proxy.
+pub(crate) struct BarrierSource {
+    make: MakeBarriers,
+    settings: toml::Table,
+    /// Those with the proxy's own login. All its connections share what they remember.
+    own: OnceLock<Barriers>,
+}
+
+impl BarrierSource {
+    pub(crate) fn new(make: MakeBarriers, settings: toml::Table) -> Self {
+        let own = OnceLock::new();
+        Self {
+            make,
+            settings,
+            own,
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn of(barriers: Barriers) -> Self {
+        Self {
+            own: barriers.into(),
+            ..Self::new(|_| unreachable!("no login is lent"), toml::Table::new())
+        }
+    }
+
+    /// The barriers with a login that an agent has lent, or else with the proxy's own.
+    pub(crate) fn with(&self, lent: Option<&LentLogin>) -> Result<Barriers, SettingsError> {
+        let mut settings = self.settings.clone();
+        match (lent, self.own.get()) {
+            (None, Some(own)) => Ok(own.clone()),
+            (None, None) => (self.make)(settings).map(|made| self.own.get_or_init(|| made).clone()),
+            (Some(login), _) => {
+                settings.remove("password_file");
+                settings.insert("username".to_owned(), login.username.clone().into());
+                settings.insert("password".to_owned(), login.password.clone().into());
+                (self.make)(settings)
+            }
+        }
+    }
+}
+
+/// The table `proxies.settings`, for a barrier that needs only a login. Every driver with barriers
+/// reads the same table, and that of Redis refuses the unknown keys.
+#[derive(Deserialize)]
+pub struct BarrierSettings {
+    username: Option<String>,
+    password: Option<String>,
+    password_file: Option<PathBuf>,
+    tls: Option<TlsSettings>,
+}
+
+impl BarrierSettings {
+    /// The login and the TLS of a table. `usual_user` stands in for a missing `username`.
+    ///
+    /// # Errors
+    /// [`SettingsError`] names the key, the value and the right form.
+    pub fn read(
+        table: toml::Table,
+        usual_user: &str,
+    ) -> Result<(StoreLogin<String>, Option<Tls>), SettingsError> {
+        let raw: Self = typed(table)?;
+        let login = StoreLogin {
+            username: raw.username.unwrap_or(usual_user.to_owned()),
+            password: read_secret("password", raw.password, raw.password_file.as_ref())?,
+        };
+        Ok((login, raw.tls.map(Tls::load).transpose()?))
+    }
+}

@@ -35,6 +35,7 @@ pub mod net;
 mod peer;
 pub mod process;
 mod profile;
+mod protection;
 pub mod rejoin;
 pub mod release;
 pub mod runs;
@@ -43,18 +44,22 @@ pub mod settings;
 mod state_file;
 mod tools;
 
+pub(crate) use barrier::BarrierSource;
 pub use barrier::{
-    Announcement, Barrier, Barriers, MakeBarriers, PortSet, ProxyBarriers, Unconfirmed,
+    Announcement, Barrier, BarrierSettings, Barriers, MakeBarriers, PortSet, ProxyBarriers,
+    Unconfirmed,
 };
 pub use finding::InspectionFinding;
 pub use journal::{Journal, JournalIntents, Notes};
 pub use long_step::{LongStep, LongStepState, StepProgress};
 pub use profile::{ClockReading, Profile};
+pub use protection::{PASSWORDLESS, Protection, ProtectionStage};
 pub use session::{
     Caching, Forward, Interruption, Leftover, Opaque, PrimaryId, PutBackError, Session,
     SessionActivity, Sessions,
 };
 pub use settings::SettingsError;
+pub use tenure_client::pledge::{BarrierOffer, LentLogin};
 pub use tools::{FenceStage, Inspection, OperatorTools, PowerCutLoss, Prepared, StoreFile};
 
 use std::future::Future;

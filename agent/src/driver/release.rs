@@ -70,6 +70,11 @@ impl<S: Clone> OperatorSettings<S> {
         }
     }
 
+    /// None if the agent has no record of them.
+    pub fn found(&self) -> Option<&S> {
+        self.0.as_ref()
+    }
+
     /// The settings to restore. `example` names one that an operator may have set.
     pub fn restored(&self, defaults: S, example: &str) -> RestoredSettings<S> {
         let remark = self.0.is_none().then(|| {

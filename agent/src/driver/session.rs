@@ -17,8 +17,9 @@ pub trait Session: Send + Sync {
     /// request to which this primary would give a wrong reply, so that the client gets an error.
     fn forward(&mut self, requests: &mut [u8], how: Forward) -> usize;
 
-    /// Notes that the client gets these bytes.
-    fn deliver(&mut self, replies: &[u8]);
+    /// Notes that the client gets these bytes. Returns the ones that it is to get in their place,
+    /// if they differ.
+    fn deliver(&mut self, replies: &[u8]) -> Option<Vec<u8>>;
 
     /// What the client is waiting for.
     fn activity(&self) -> SessionActivity;
@@ -26,6 +27,12 @@ pub trait Session: Send + Sync {
     /// Whether the session matches each reply to its request. If not, [`Self::activity`] is a
     /// guess.
     fn is_followed(&self) -> bool {
+        false
+    }
+
+    /// Whether the client waits for messages. It learns only from a reset that it may have missed
+    /// some.
+    fn is_subscribed(&self) -> bool {
         false
     }
 
@@ -54,16 +61,12 @@ pub trait Session: Send + Sync {
         None
     }
 
-    /// Gives a new connection the state of the session, such as its login. Returns what has arrived
-    /// for the client.
+    /// Gives a new connection the state of the session, such as its login.
     ///
     /// # Errors
     /// The connection broke, or the instance refused. The client's connection must end then.
-    fn restore<'a>(
-        &'a self,
-        _instance: &'a mut TcpStream,
-    ) -> DriverFuture<'a, io::Result<Vec<u8>>> {
-        Box::pin(async { Ok(Vec::new()) })
+    fn restore<'a>(&'a self, _instance: &'a mut TcpStream) -> DriverFuture<'a, io::Result<()>> {
+        Box::pin(async { Ok(()) })
     }
 
     /// What these replies contain, which a client that has gone will never get.
@@ -88,7 +91,7 @@ pub trait Session: Send + Sync {
 /// Makes the [`Session`] of each client of one proxy.
 pub type Sessions = Box<dyn Fn() -> Box<dyn Session> + Send + Sync>;
 
-/// Tells apart the primaries to which one proxy has led. A restarted process is another primary.
+/// Tells the processes of a store apart, in the same way at every proxy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PrimaryId(pub u64);
 
@@ -171,8 +174,9 @@ impl Session for Opaque {
         requests.len()
     }
 
-    fn deliver(&mut self, _: &[u8]) {
+    fn deliver(&mut self, _: &[u8]) -> Option<Vec<u8>> {
         self.awaits_reply = false;
+        None
     }
 
     fn activity(&self) -> SessionActivity {

@@ -7,7 +7,7 @@ use tenure_core::{Endpoint, Epoch, Instance, Position};
 
 use super::finding::InspectionFinding;
 use super::helper::HelperConfig;
-use super::{DriverFuture, Profile, net::ConnectionError};
+use super::{DriverFuture, Profile, Protection, ProtectionStage, net::ConnectionError};
 
 /// The tools for one instance.
 pub trait OperatorTools: Send + Sync {
@@ -40,6 +40,20 @@ pub trait OperatorTools: Send + Sync {
     /// Why that failed. A retry is safe.
     fn arm_fence(&self) -> DriverFuture<'_, Result<(), StoreError>> {
         Box::pin(async { Ok(()) })
+    }
+
+    /// Closes the ways in which the node's own instance confirms a commit that no replica has, and
+    /// says which are left. The running agent repeats this every few seconds. Returns within a
+    /// bounded time.
+    ///
+    /// # Errors
+    /// The instance cannot be read, or refuses a change. A retry is safe.
+    fn protect_commits<'a>(
+        &'a self,
+        _: ProtectionStage,
+        _: &'a WriteAccess,
+    ) -> DriverFuture<'a, Result<Protection, ConnectionError>> {
+        Box::pin(async { Ok(Protection::COMPLETE) })
     }
 
     /// Whether the instance at `primary` has every write that this node's instance has, in the same
@@ -160,6 +174,8 @@ pub struct Inspection {
     /// Set if another program, such as Sentinel, would make failovers of its own. It says so after
     /// "because", and what to do.
     pub rival: Option<&'static str>,
+    /// Whether a failover can lose confirmed writes unless they pass a durable proxy.
+    pub needs_durable_proxy: bool,
     /// What an operator must or should change.
     pub lacks: Vec<InspectionFinding>,
 }

@@ -2,6 +2,7 @@
 //! ends.
 
 mod admit;
+mod borrow;
 mod connect;
 mod probe;
 mod put_back;
@@ -16,18 +17,18 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tenure_core::Endpoint;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::dialer::Dialer;
 use super::listener::{Listener, reset};
-use super::output_commit::{BarrierState, Condition};
+use super::output_commit::{BarrierState, Condition, Participant};
 use super::refusal::{RefusalDelay, is_refusal};
 use super::relay::{Downstream, Stop, Upstream};
 use super::report::Counters;
 use super::routes::Routes;
 use super::vouchers::Vouchers;
 use crate::config::ProxyConfig;
-use crate::driver::{Barriers, Caching, Forward, Interruption, SessionActivity};
+use crate::driver::{BarrierSource, Caching, Forward, Interruption, SessionActivity};
 
 /// The pause after a failure. New routes end it early.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
@@ -36,6 +37,10 @@ const AGAIN_AFTER: Duration = Duration::from_millis(100);
 const FINISHED_WITHIN: Duration = Duration::from_secs(6);
 /// How much longer it waits for the replicas to confirm the last replies.
 const DELIVERED_WITHIN: Duration = Duration::from_secs(30);
+
+/// How long a client gets to close its other connections after the reset of a subscription, as a
+/// worker of Celery does. A job that reached one of them just then would be lost.
+const CLOSES_OTHERS_WITHIN: Duration = Duration::from_millis(250);
 
 /// One proxy.
 pub(super) struct Proxy {
@@ -47,9 +52,11 @@ pub(super) struct Proxy {
     pub(super) counters: Mutex<Counters>,
     tested: Mutex<probe::Tested>,
     refusal_delay: RefusalDelay,
-    barriers: BTreeMap<&'static str, Barriers>,
+    barriers: BTreeMap<&'static str, BarrierSource>,
     /// The output commit that new connections use.
     output_commit: Mutex<Option<admit::LatestCommit>>,
+    /// When a switchover has last reset a subscriber.
+    subscriber_reset_at: Mutex<Option<Instant>>,
     /// Each connection has a receiver.
     stage: watch::Sender<Stage>,
 }
@@ -97,7 +104,7 @@ impl Orders {
 impl Proxy {
     pub(super) fn new(
         config: ProxyConfig,
-        barriers: BTreeMap<&'static str, Barriers>,
+        barriers: BTreeMap<&'static str, BarrierSource>,
         routes: watch::Receiver<Routes>,
         vouchers: Weak<Vouchers>,
         dialer: Arc<Dialer>,
@@ -112,6 +119,7 @@ impl Proxy {
             refusal_delay: RefusalDelay::default(),
             barriers,
             output_commit: Mutex::new(None),
+            subscriber_reset_at: Mutex::new(None),
             stage: watch::Sender::new(Stage::Serving),
         })
     }
@@ -181,22 +189,27 @@ impl Proxy {
         };
         if let Some(participant) = &upstream.participant {
             client.session = (participant.commit.new_session)();
+            client.session.attach(participant.commit.primary());
         }
         loop {
-            if let Some(participant) = &upstream.participant {
-                client.session.attach(participant.commit.primary);
-            }
             match self.relay(client, &mut upstream, stage).await {
-                Next::Reconnect => drop(upstream),
+                Next::Reconnect => {}
                 Next::Abandoned => {
                     Box::pin(self.put_job_back(&*client.session, upstream, stage)).await;
                     return Next::Abandoned;
                 }
                 next @ (Next::Close | Next::Reset) => return next,
             }
+            let participant = upstream.participant.as_ref();
+            let was_recalled = participant.is_some_and(Participant::is_recalled);
+            drop(upstream);
             match Box::pin(self.reconnect(client, number, stage)).await {
                 Some(new) => upstream = new,
                 None => return Next::Reset,
+            }
+            let reset_at = *self.subscriber_reset_at.lock();
+            if let Some(reset_at) = reset_at.filter(|_| was_recalled) {
+                sleep_until(reset_at + CLOSES_OTHERS_WITHIN).await;
             }
         }
     }
@@ -211,22 +224,18 @@ impl Proxy {
             sleep(backoff).await;
         }
         let mut upstream = self.wait_for_instance(client, number, stage).await?;
-        let restored = timeout(
-            self.config.wait,
-            client.session.restore(&mut upstream.stream),
-        )
-        .await;
-        match restored.unwrap_or_else(|late| Err(late.into())) {
-            Ok(replies) if replies.is_empty() => {}
-            Ok(replies) => upstream.hold(replies),
-            Err(why) => {
-                let why = format!(
-                    "its session cannot be restored on {}: {why}",
-                    upstream.target
-                );
-                self.note_failure(&mut self.counters.lock().cut, &why);
-                return None;
-            }
+        if let Some(participant) = &upstream.participant {
+            client.session.attach(participant.commit.primary());
+        }
+        let restoring = client.session.restore(&mut upstream.stream);
+        let restored = timeout(self.config.wait, restoring).await;
+        if let Err(why) = restored.unwrap_or_else(|late| Err(late.into())) {
+            let why = format!(
+                "its session cannot be restored on {}: {why}",
+                upstream.target
+            );
+            self.note_failure(&mut self.counters.lock().cut, &why);
+            return None;
         }
         self.counters.lock().moved += 1;
         Some(upstream)
@@ -249,6 +258,9 @@ impl Proxy {
                     .take_if(|_| routes.durability.is_none() && !is_dropped);
                 is_dropped
             };
+            if upstream.participant.is_none() && !is_dropped {
+                self.cover(upstream);
+            }
             let mut condition = upstream
                 .participant
                 .as_ref()
@@ -335,6 +347,9 @@ impl Proxy {
         };
         if is_switching && client.rewind(upstream, Interruption::Switchover) {
             return Some(Next::Reconnect);
+        }
+        if is_switching && client.session.is_subscribed() {
+            *self.subscriber_reset_at.lock() = Some(Instant::now());
         }
         let mut counters = self.counters.lock();
         counters.cut += u64::from(orders.is_dropped);

@@ -60,7 +60,7 @@ impl Follower {
         proxy: &ProxyConfig,
         publish: watch::Sender<Routes>,
     ) -> Self {
-        let may_be_durable = proxy.durable && proxy.role == InstanceRole::Primary;
+        let may_be_durable = proxy.may_be_durable();
         // A durable proxy must never load what a plain one has saved, not even one that listened at
         // the same address before.
         let kind = if may_be_durable { "durable" } else { "plain" };
@@ -92,6 +92,7 @@ impl Follower {
         // The doubts also hold for the routes that the servers send. They alone are no news.
         self.publish.send_if_modified(|routes| {
             routes.claims = saved.as_ref().map_or_default(|saved| saved.claims.clone());
+            routes.durability = saved.as_ref().and_then(Routes::borrowed).cloned();
             false
         });
         if let Some(last) = saved.take_if(|saved| saved.is_final) {
@@ -162,23 +163,11 @@ impl Follower {
                     continue;
                 }
             }
-            match (
-                self.publish.borrow().durability.is_some(),
-                routes.durability.is_some(),
-            ) {
-                (false, true) => {
-                    tracing::info!(%service, "the proxy is durable now, so it delays replies until the writes are replicated")
-                }
-                (true, false) => {
-                    tracing::warn!(%service, "the proxy is no longer durable, because the service is leaving. It now \
-                        passes replies on before the writes are replicated, so a failover can lose them")
-                }
-                (true, true) | (false, false) => {}
-            }
             // Publishing wakes every connection, so skip unchanged routes. Always publish the first
             // answer, or `keep_saved` would fall back to the saved routes.
             self.publish.send_if_modified(|current| {
                 let routes = routes.clone().succeeding(current);
+                log_durability(service, current, &routes);
                 let is_news = std::mem::take(&mut is_first) || *current != routes;
                 *current = routes;
                 is_news
@@ -200,6 +189,7 @@ impl Follower {
             BarrierKind::Driver(driver) => Some(driver.to_string()),
             // After a restore the log may name the primary before it has any report. The store is
             // still the same.
+            BarrierKind::Unknown if self.publish.borrow().borrowed().is_some() => return routes,
             BarrierKind::Unknown => {
                 let current = self.publish.borrow();
                 current
@@ -224,6 +214,7 @@ impl Follower {
                     .members()
                     .map(|instance| instance.endpoint.clone())
                     .collect(),
+                lent: None,
             }),
             ..routes
         }
@@ -260,6 +251,19 @@ impl Follower {
             }
             let _never_closed = routes.changed().await;
         }
+    }
+}
+
+fn log_durability(service: &ServiceName, before: &Routes, now: &Routes) {
+    match (before.durability.is_some(), now.durability.is_some()) {
+        (false, true) => {
+            tracing::info!(%service, "the proxy is durable now, so it delays replies until the writes are replicated")
+        }
+        (true, false) => {
+            tracing::warn!(%service, "the proxy is no longer durable, because the service is leaving. It now passes \
+                replies on before the writes are replicated, so a failover can lose them")
+        }
+        (true, true) | (false, false) => {}
     }
 }
 

@@ -264,10 +264,15 @@ impl Proxies {
             routes: publish.clone(),
             news: follower.news(),
             suspicion: Notify::new(),
+            offer: watch::Sender::default(),
         });
         let dialer = self.dialer.clone();
         let proxy = Proxy::new(limited, barriers, routes, Arc::downgrade(&vouchers), dialer);
         background.spawn(follower.run(self.servers.clients()));
+        if config.may_be_durable() {
+            let offers = vouchers.offer.subscribe();
+            background.spawn(proxy.clone().follow_offers(offers, publish.clone()));
+        }
         background.spawn(vouchers.run(self.servers.clients()));
         background.spawn(proxy.clone().keep_testing());
         if config.role != InstanceRole::Peer {

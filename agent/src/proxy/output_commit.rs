@@ -38,7 +38,6 @@ const PORTS_SHOWN_FOR: Duration = Duration::from_secs(15);
 /// The output commit of one primary. It ends for good when that primary may have lost data.
 pub(super) struct OutputCommit {
     shared: Arc<Shared>,
-    pub(super) primary: PrimaryId,
     pub(super) new_session: Sessions,
     tasks: [JoinHandle<()>; 2],
 }
@@ -84,6 +83,8 @@ struct State {
     confirmed: u64,
     /// When the latest barrier was confirmed. None if it has failed.
     confirmed_at: Option<Instant>,
+    /// The process that has confirmed them.
+    primary: PrimaryId,
     waiting: Vec<Waker>,
     /// Why the latest barrier has failed.
     error: Option<Unconfirmed>,
@@ -183,14 +184,12 @@ impl OutputCommit {
     /// `routes` says which replicas can confirm a barrier. `give_up_after` is the time until
     /// [`BarrierState::Overdue`] and [`BarrierState::GivenUp`].
     pub(super) fn new(
-        primary: PrimaryId,
         barrier: impl Fn() -> Box<dyn Barrier>,
         routes: watch::Receiver<Routes>,
         give_up_after: Duration,
     ) -> Self {
         let (shared, sender) = (Arc::<Shared>::default(), barrier());
         Self {
-            primary,
             new_session: sender.sessions(),
             tasks: [
                 tokio::spawn(send_barriers(sender, routes, shared.clone(), give_up_after)),
@@ -206,6 +205,11 @@ impl OutputCommit {
         let confirmed_at = self.shared.state.lock().confirmed_at;
         confirmed_at.is_some_and(|at| at.elapsed() < ADMITS_FOR)
             && !self.shared.condition.borrow().is_switching
+    }
+
+    /// The process behind the barriers, once one is confirmed.
+    pub(super) fn primary(&self) -> PrimaryId {
+        self.shared.state.lock().primary
     }
 
     /// Has a barrier sent, for which nobody waits.
@@ -386,6 +390,7 @@ async fn send_barriers(
                 .then(|| refused_since.unwrap_or_else(Instant::now));
             match result {
                 Ok(()) => {
+                    shared.state.lock().primary = barrier.primary();
                     shared.note(result, BarrierState::Working);
                     break;
                 }

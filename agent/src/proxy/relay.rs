@@ -83,9 +83,10 @@ pub(super) struct Upstream {
     dialer: Arc<Dialer>,
 }
 
-enum Hold {
-    Barrier(Ticket),
-    Delay(Pin<Box<Sleep>>),
+/// What some replies wait for.
+struct Hold {
+    barrier: Option<Ticket>,
+    delay: Option<Pin<Box<Sleep>>>,
 }
 
 impl Drop for Upstream {
@@ -118,15 +119,21 @@ impl Upstream {
         }
     }
 
+    /// Makes the replies from now on wait for these barriers.
+    pub(super) fn join(&mut self, commit: Arc<OutputCommit>) {
+        let own = self.stream.local_addr().unwrap_or(([0; 4], 0).into());
+        self.participant = Some(commit.enter(own));
+    }
+
     pub(super) fn undelivered(&self) -> &[u8] {
         self.held.as_ref().map_or(&[], |(replies, _)| replies)
     }
 
     /// Takes replies that somebody else has read from the stream.
     pub(super) fn hold(&mut self, replies: Vec<u8>) {
-        let hold = match &self.participant {
-            Some(participant) => Hold::Barrier(participant.ticket()),
-            None => Hold::Delay(Box::pin(sleep_until(Instant::now()))),
+        let hold = Hold {
+            barrier: self.participant.as_ref().map(Participant::ticket),
+            delay: None,
         };
         self.held = Some((replies, hold));
     }
@@ -141,13 +148,16 @@ impl Upstream {
 
     /// Ready once the held replies may go.
     pub(super) fn poll_released(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        match (&mut self.held, &self.participant) {
-            (Some((_, Hold::Barrier(ticket))), Some(participant)) => {
-                participant.poll_confirmed(*ticket, context)
-            }
-            (Some((_, Hold::Delay(delay))), _) => delay.as_mut().poll(context),
-            // The proxy is no longer durable.
-            (Some((_, Hold::Barrier(_))), None) | (None, _) => Poll::Ready(()),
+        let Some((_, hold)) = &mut self.held else {
+            return Poll::Ready(());
+        };
+        if let Some(delay) = &mut hold.delay {
+            ready!(delay.as_mut().poll(context));
+        }
+        // Without a participant, the proxy is no longer durable.
+        match hold.barrier.zip(self.participant.as_ref()) {
+            Some((ticket, participant)) => participant.poll_confirmed(ticket, context),
+            None => Poll::Ready(()),
         }
     }
 }
@@ -167,8 +177,8 @@ impl Downstream {
         }
     }
 
-    /// Moves all bytes that may move. `delay` says until when a proxy that is not durable holds a
-    /// chunk of replies.
+    /// Moves all bytes that may move. `delay` says until when to hold a chunk of replies
+    /// that no session follows.
     pub(super) fn poll(
         &mut self,
         context: &mut Context<'_>,
@@ -359,7 +369,7 @@ impl Downstream {
                 return Poll::Ready(Stop::Rewound);
             }
             if let Some((replies, _)) = upstream.held.take() {
-                self.session.deliver(&replies);
+                let replies = self.session.deliver(&replies).unwrap_or(replies);
                 (self.unsent, self.repeats) = (replies, 0);
                 if let Some(participant) = &mut upstream.participant {
                     participant.set_recalled(false);
@@ -367,14 +377,17 @@ impl Downstream {
                 continue;
             }
             let count = read(context, &mut upstream.stream, |context, bytes| {
-                let hold = match &upstream.participant {
-                    _ if bytes.is_empty() => return 0,
-                    Some(participant) => Some(Hold::Barrier(participant.ticket())),
-                    None => delay(bytes).map(|until| Hold::Delay(Box::pin(sleep_until(until)))),
+                if bytes.is_empty() {
+                    return 0;
+                }
+                let delay = (!self.session.is_followed()).then(|| delay(bytes));
+                let hold = Hold {
+                    barrier: upstream.participant.as_ref().map(Participant::ticket),
+                    delay: delay.flatten().map(|until| Box::pin(sleep_until(until))),
                 };
-                match hold {
-                    Some(hold) => upstream.held = Some((bytes.to_vec(), hold)),
-                    None => self.deliver_at_once(context, bytes),
+                match hold.barrier.is_some() || hold.delay.is_some() {
+                    true => upstream.held = Some((bytes.to_vec(), hold)),
+                    false => self.deliver_at_once(context, bytes),
                 }
                 bytes.len()
             });
@@ -388,7 +401,8 @@ impl Downstream {
 
     /// Copies only what the client does not take. The next flush meets any error again.
     fn deliver_at_once(&mut self, context: &mut Context<'_>, replies: &[u8]) {
-        self.session.deliver(replies);
+        let changed = self.session.deliver(replies);
+        let replies = changed.as_deref().unwrap_or(replies);
         let sent = match Pin::new(&mut self.socket).poll_write(context, replies) {
             Poll::Ready(Ok(sent)) => sent,
             Poll::Ready(Err(_)) | Poll::Pending => 0,

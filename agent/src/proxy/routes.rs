@@ -10,6 +10,7 @@ use tenure_core::{
 };
 
 use super::claim::{Claim, Witness};
+use crate::driver::LentLogin;
 
 /// Where a proxy's connections go.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -41,6 +42,9 @@ pub(super) struct Durability {
     pub(super) driver: String,
     /// The replicas that count. No failover can promote any other.
     pub(super) instances: Vec<Endpoint>,
+    /// Set if the log demands no barrier, but the primary's agent does, and has lent this login.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) lent: Option<LentLogin>,
 }
 
 impl Routes {
@@ -63,11 +67,17 @@ impl Routes {
     }
 
     /// Whether an open connection must end. So must one that was opened before the proxy knew of a
-    /// barrier.
+    /// barrier that the log demands.
     pub(super) fn drops(&self, target: &Endpoint, is_durable: bool) -> bool {
         !self.kept.contains(target)
-            || (self.durability.is_some() && !is_durable)
+            || (self.durability.is_some() && self.borrowed().is_none() && !is_durable)
             || matches!(self.trust(target), Trust::Denied(_))
+    }
+
+    /// The barriers that the proxy sends only because an agent has asked for them.
+    pub(super) fn borrowed(&self) -> Option<&Durability> {
+        let durability = self.durability.as_ref();
+        durability.filter(|durability| durability.lent.is_some())
     }
 
     /// What is known of the instance at an address.
@@ -82,6 +92,9 @@ impl Routes {
             if let Some(earlier) = earlier.claims.get(target) {
                 claim.succeed(earlier);
             }
+        }
+        if self.durability.is_none() && !self.is_final {
+            self.durability = earlier.borrowed().cloned();
         }
         self
     }

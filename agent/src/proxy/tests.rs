@@ -18,8 +18,8 @@ use tokio::time::{Instant, timeout};
 use super::*;
 use crate::config::ProxyConfig;
 use crate::driver::{
-    Barrier, Barriers, Caching, DriverFuture, Forward, Leftover, Opaque, PrimaryId, PutBackError,
-    Session, SessionActivity, Sessions, Unconfirmed,
+    Barrier, BarrierSource, Barriers, Caching, DriverFuture, Forward, Leftover, Opaque,
+    PutBackError, Session, SessionActivity, Sessions, Unconfirmed,
 };
 
 const BOUND: Duration = Duration::from_secs(30);
@@ -72,8 +72,8 @@ impl Session for Worker {
         self.turns.forward(requests, how)
     }
 
-    fn deliver(&mut self, replies: &[u8]) {
-        self.turns.deliver(replies);
+    fn deliver(&mut self, replies: &[u8]) -> Option<Vec<u8>> {
+        self.turns.deliver(replies)
     }
 
     fn activity(&self) -> SessionActivity {
@@ -146,7 +146,7 @@ impl Rig {
             address: tcp.local_addr().unwrap(),
             proxy: Proxy::new(
                 config,
-                [("by-hand", by_hand)].into(),
+                [("by-hand", BarrierSource::of(by_hand))].into(),
                 routes.subscribe(),
                 std::sync::Weak::new(),
                 Arc::default(),
@@ -169,7 +169,11 @@ impl Rig {
     fn make_durable(&self) {
         let (driver, instances) = ("by-hand".to_owned(), Vec::new());
         self.routes.send_modify(|current| {
-            current.durability = Some(routes::Durability { driver, instances })
+            current.durability = Some(routes::Durability {
+                driver,
+                instances,
+                lent: None,
+            })
         });
     }
 
@@ -456,8 +460,7 @@ async fn only_a_recent_barrier_admits_a_connection_at_once() {
             new_session: opaque,
         }) as _
     };
-    let commit =
-        output_commit::OutputCommit::new(PrimaryId(0), by_hand, rig.routes.subscribe(), BOUND);
+    let commit = output_commit::OutputCommit::new(by_hand, rig.routes.subscribe(), BOUND);
     assert!(!commit.is_ready());
     rig.confirming(commit.pass()).await.unwrap();
     assert!(commit.is_ready());

@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tenure_client::Client;
-use tenure_client::pledge::{HELD_FOR, PledgeSender, VouchRequest};
+use tenure_client::pledge::{BarrierOffer, HELD_FOR, PledgeSender, VouchAnswer, VouchRequest};
 use tenure_core::vouching::{DataEvidence, Trust};
 use tenure_core::{DataId, Endpoint, Epoch, ServiceName};
 use tokio::sync::{Notify, watch};
@@ -49,6 +49,8 @@ pub(super) struct Vouchers {
     pub(super) routes: watch::Sender<Routes>,
     pub(super) news: News,
     pub(super) suspicion: Notify,
+    /// The latest word of the primary's agent on barriers.
+    pub(super) offer: watch::Sender<BarrierOffer>,
 }
 
 /// What the questions are about. An answer is void once one of these has changed.
@@ -235,7 +237,15 @@ impl Inquiry {
 
     async fn ask_own_agent(&self, known: Option<DataEvidence>) -> DataEvidence {
         let own = self.claim().own;
-        self.ask(&own, None, known, ANSWER_WITHIN).await
+        let answer = self.ask(&own, None, known, ANSWER_WITHIN).await;
+        let routes = self.vouchers.routes.borrow();
+        if routes.kept.contains(&self.matter.target) && answer.barrier != BarrierOffer::Unknown {
+            let offer = &self.vouchers.offer;
+            offer.send_if_modified(|old| {
+                std::mem::replace(old, answer.barrier.clone()) != answer.barrier
+            });
+        }
+        answer.evidence
     }
 
     /// One voucher is enough, because a replica may have a write that the primary never had.
@@ -244,7 +254,7 @@ impl Inquiry {
         let ask = |replica| self.ask(replica, primary, None, COMPARED_WITHIN);
         let mut answers = FuturesUnordered::from_iter(claim.replicas.iter().map(ask));
         let mut result = DataEvidence::Unknown;
-        while let Some(evidence) = answers.next().await {
+        while let Some(VouchAnswer { evidence, .. }) = answers.next().await {
             match evidence {
                 DataEvidence::Vouches => return evidence,
                 DataEvidence::Denies(_) => result = evidence,
@@ -260,9 +270,9 @@ impl Inquiry {
         primary: Option<&Endpoint>,
         known: Option<DataEvidence>,
         within: Duration,
-    ) -> DataEvidence {
+    ) -> VouchAnswer {
         let Some(agent) = &witness.agent else {
-            return DataEvidence::Unknown;
+            return VouchAnswer::UNKNOWN;
         };
         let request = VouchRequest {
             service: self.vouchers.service.clone(),

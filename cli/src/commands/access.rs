@@ -154,7 +154,11 @@ pub enum CaCommand {
     },
     /// Print the CA certificates, with which other programs can verify the servers
     #[command(after_help = "Example:\n  tenure access ca show > ca.pem")]
-    Show,
+    Show {
+        /// Print one for a browser, which is valid only for the present servers
+        #[arg(long)]
+        browser: bool,
+    },
     /// Replace the CA without a restart, such as after a server was compromised
     #[command(
         after_help = "Example:\n  tenure access ca rotate\n  tenure access ca rotate --finish"
@@ -300,7 +304,16 @@ async fn ca(command: CaCommand, context: &Context) -> Result<Exit, CommandError>
                 file.display()
             ))
         }
-        CaCommand::Show => {
+        CaCommand::Show { browser: true } => {
+            let pem = access().await?.browser_ca().await?.ok_or_else(|| {
+                CommandError::invalid("the leader is too old for --browser. Upgrade the servers")
+            })?;
+            context
+                .out
+                .show(&json!({ "pem": pem }), || pem)
+                .map(|()| Exit::Ok)
+        }
+        CaCommand::Show { browser: false } => {
             let none = || {
                 CommandError::invalid(
                     "this machine has no credentials file. Run `tenure join`, or give --credentials",

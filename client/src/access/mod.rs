@@ -98,9 +98,20 @@ impl Access {
     /// The cluster is open, or does not know the user. A retry is safe.
     pub async fn may_operate(&self) -> Result<bool, Error> {
         Ok(self
-            .ask(Repeat::Harmless, v1::StandingRequest {})
+            .ask(Repeat::Harmless, v1::StandingRequest::default())
             .await?
             .may_operate)
+    }
+
+    /// The CA's certificate for a browser, as PEM. It is valid only for the names and addresses of
+    /// the present servers. None if the leader is of version 0.3.0.
+    ///
+    /// # Errors
+    /// The cluster is open, or does not know the user. A retry is safe.
+    pub async fn browser_ca(&self) -> Result<Option<String>, Error> {
+        let request = v1::StandingRequest { for_browser: true };
+        let standing = self.ask(Repeat::Harmless, request).await?;
+        Ok(Some(standing.browser_ca).filter(|pem| !pem.is_empty()))
     }
 
     /// Makes a join token, and returns its secret line.

@@ -92,7 +92,9 @@ impl Access {
     pub fn finish_renewal(&self) -> BoxFuture<'_, Result<bool, Error>> {
         Box::pin(async move {
             let credentials = self.renewable()?;
-            let standing = self.ask(Repeat::Harmless, v1::StandingRequest {}).await?;
+            let standing = self
+                .ask(Repeat::Harmless, v1::StandingRequest::default())
+                .await?;
             let has_old_key = is_waiting(credentials, &standing);
             if has_old_key {
                 self.confirm().await?;
@@ -128,7 +130,9 @@ impl Access {
     /// check.
     async fn renew_and_pace(&self, now: bool, pause: &mut Duration) -> Result<bool, Error> {
         let credentials = self.renewable()?;
-        let standing = self.ask(Repeat::Harmless, v1::StandingRequest {}).await?;
+        let standing = self
+            .ask(Repeat::Harmless, v1::StandingRequest::default())
+            .await?;
         *pause = ASK_EVERY.max(Duration::from_millis(standing.ask_again_ms));
         let trusting = with_new_trust(credentials, &standing);
         let has_work = now
@@ -156,7 +160,9 @@ impl Access {
     async fn renew_locked(&self, credentials: &Credentials, now: bool) -> Result<bool, Error> {
         // Another process may have renewed before this one got the lock.
         credentials.reload().await?;
-        let mut standing = self.ask(Repeat::Harmless, v1::StandingRequest {}).await?;
+        let mut standing = self
+            .ask(Repeat::Harmless, v1::StandingRequest::default())
+            .await?;
         if let Some(file) = with_new_trust(credentials, &standing) {
             credentials.save(file).await?;
         }
@@ -169,7 +175,9 @@ impl Access {
                 // For a node, this is the end of a replacement that was cut off.
                 return Ok(is_node);
             }
-            standing = self.ask(Repeat::Harmless, v1::StandingRequest {}).await?;
+            standing = self
+                .ask(Repeat::Harmless, v1::StandingRequest::default())
+                .await?;
         }
         if !wants_key {
             if lacks_hosts(credentials, &standing) {

@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
 use tenure_core::vouching::DataEvidence;
 use tenure_core::{DataId, Endpoint, NodeId, ServiceName};
 use tenure_proto::v1::{self, pledge_client::PledgeClient};
@@ -30,8 +31,96 @@ pub struct VouchRequest {
     pub known: Option<DataEvidence>,
 }
 
+/// An agent's answer to a proxy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "only for the agent")]
+pub struct VouchAnswer {
+    /// Whether the instance has the data.
+    pub evidence: DataEvidence,
+    /// What a proxy needs while the agent's own instance is primary.
+    pub barrier: BarrierOffer,
+}
+
+impl VouchAnswer {
+    /// The answer of an agent that cannot tell.
+    pub const UNKNOWN: Self = Self {
+        evidence: DataEvidence::Unknown,
+        barrier: BarrierOffer::Unknown,
+    };
+}
+
+/// Whether a primary may confirm a write that no replica has, so that its proxies must check.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "only for the agent")]
+pub enum BarrierOffer {
+    /// The agent cannot tell, so a proxy goes on as before.
+    #[default]
+    Unknown,
+    /// The instance needs no barrier, or the log names one.
+    NotNeeded,
+    /// It needs the barriers of this driver.
+    Lent {
+        /// The name of the driver.
+        driver: String,
+        /// The account for the barriers.
+        login: LentLogin,
+    },
+}
+
+/// An account without privileges, which an agent has made for the proxies.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "only for the agent")]
+pub struct LentLogin {
+    /// The account's name.
+    pub username: String,
+    /// Its password.
+    pub password: String,
+}
+
+impl std::fmt::Debug for LentLogin {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "LentLogin({:?})", self.username)
+    }
+}
+
+impl From<VouchAnswer> for v1::VouchResponse {
+    fn from(answer: VouchAnswer) -> Self {
+        Self {
+            evidence: v1::DataEvidence::from(answer.evidence).into(),
+            barrier: match answer.barrier {
+                BarrierOffer::Unknown => None,
+                BarrierOffer::NotNeeded => Some(v1::BarrierOffer::default()),
+                BarrierOffer::Lent { driver, login } => Some(v1::BarrierOffer {
+                    driver,
+                    username: login.username,
+                    password: login.password,
+                }),
+            },
+        }
+    }
+}
+
+impl From<v1::VouchResponse> for VouchAnswer {
+    fn from(wire: v1::VouchResponse) -> Self {
+        Self {
+            evidence: wire.evidence().into(),
+            barrier: match wire.barrier {
+                None => BarrierOffer::Unknown,
+                Some(offer) if offer.driver.is_empty() => BarrierOffer::NotNeeded,
+                Some(offer) => BarrierOffer::Lent {
+                    driver: offer.driver,
+                    login: LentLogin {
+                        username: offer.username,
+                        password: offer.password,
+                    },
+                },
+            },
+        }
+    }
+}
+
 /// Answers the questions of proxies.
-pub type Voucher = Box<dyn Fn(VouchRequest) -> BoxFuture<'static, DataEvidence> + Send + Sync>;
+pub type Voucher = Box<dyn Fn(VouchRequest) -> BoxFuture<'static, VouchAnswer> + Send + Sync>;
 
 /// The place of a listener's [`Voucher`]. While it is empty, the agent cannot tell.
 #[derive(Clone, Default)]
@@ -49,7 +138,7 @@ impl VoucherSlot {
         self.0.get_or_init(|| voucher);
     }
 
-    pub(super) async fn answer(&self, wire: v1::VouchRequest) -> Result<DataEvidence, Status> {
+    pub(super) async fn answer(&self, wire: v1::VouchRequest) -> Result<VouchAnswer, Status> {
         let invalid = |why: &dyn std::fmt::Display| Status::invalid_argument(why.to_string());
         let primary = (!wire.primary.is_empty()).then(|| Endpoint::new(&wire.primary));
         let request = VouchRequest {
@@ -60,7 +149,7 @@ impl VoucherSlot {
         };
         Ok(match self.0.get() {
             Some(voucher) => voucher(request).await,
-            None => DataEvidence::Unknown,
+            None => VouchAnswer::UNKNOWN,
         })
     }
 }
@@ -74,7 +163,7 @@ impl PledgeSender {
         (node, agent): &(NodeId, Endpoint),
         request: VouchRequest,
         within: Duration,
-    ) -> DataEvidence {
+    ) -> VouchAnswer {
         let wire = v1::VouchRequest {
             cluster: cluster.to_owned(),
             service: request.service.to_string(),
@@ -90,9 +179,9 @@ impl PledgeSender {
         let (mut connections, now) = (self.connections.lock(), Instant::now());
         let Ok(Ok(answer)) = answered else {
             connections.suspect(agent, &used, now);
-            return DataEvidence::Unknown;
+            return VouchAnswer::UNKNOWN;
         };
         connections.answered(agent, &used, now);
-        answer.get_ref().evidence().into()
+        answer.into_inner().into()
     }
 }

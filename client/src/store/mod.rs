@@ -189,6 +189,13 @@ impl WriteAccess {
         Self { lease: None }
     }
 
+    /// The permission for a change that only makes more commits wait for replicas. It is right in
+    /// every role, so it needs no plan.
+    #[must_use]
+    pub fn for_protection() -> Self {
+        Self { lease: None }
+    }
+
     /// The lease, for a step towards [`Goal::Primary`]. A store in this process must check it
     /// before each write.
     #[must_use]

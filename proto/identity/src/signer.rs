@@ -1,14 +1,17 @@
 //! A CA with its private key.
 
 use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyUsagePurpose, SanType, date_time_ymd,
+    BasicConstraints, CertificateParams, CidrSubnet, DistinguishedName, DnType,
+    ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer, KeyUsagePurpose, NameConstraints,
+    SanType, date_time_ymd,
 };
 use tenure_core::Revision;
 use tenure_core::access::{Ca, Fingerprint, Principal};
 
+use super::pem::pem_block;
 use super::succession::{SUCCESSIONS_MAX, Succession};
 use super::{PrivateKey, PublicKey, invalid};
 
@@ -44,6 +47,21 @@ impl Signer {
             certificate,
             trusted: true,
         })
+    }
+
+    /// A certificate of this CA that vouches only for these names and addresses, as PEM.
+    ///
+    /// # Errors
+    /// The system has no random numbers.
+    pub fn ca_limited_to(&self, hosts: &[String]) -> io::Result<String> {
+        let mut params = self.params();
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.name_constraints = Some(only(hosts));
+        // A browser refuses a second certificate with the same issuer and serial number.
+        let serial = ring::digest::digest(&ring::digest::SHA256, hosts.join(" ").as_bytes());
+        params.serial_number = Some([&[2][..], &serial.as_ref()[..16]].concat().into());
+        let certificate = self.sign(&params, &self.key.public())?;
+        Ok(pem_block("CERTIFICATE", &certificate))
     }
 
     /// A certificate as DER. The state knows `key` from the revision `since` on.
@@ -129,6 +147,31 @@ impl Signer {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         params
+    }
+}
+
+/// A permitted name covers all names below it, and a kind without any entry is not limited at all.
+fn only(hosts: &[String]) -> NameConstraints {
+    let subnet = |ip, bits| GeneralSubtree::IpAddress(CidrSubnet::from_addr_prefix(ip, bits));
+    let (mut permitted_subtrees, mut excluded_subtrees) = (Vec::new(), Vec::new());
+    for host in hosts {
+        if let Ok(ip) = host.parse::<IpAddr>() {
+            permitted_subtrees.push(subnet(ip, if ip.is_ipv4() { 32 } else { 128 }));
+            continue;
+        }
+        permitted_subtrees.push(GeneralSubtree::DnsName(host.clone()));
+        let below = format!(".{host}");
+        if !hosts.iter().any(|other| other.ends_with(&below)) {
+            excluded_subtrees.push(GeneralSubtree::DnsName(below));
+        }
+    }
+    if hosts.iter().all(|host| host.parse::<IpAddr>().is_err()) {
+        let all = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
+        excluded_subtrees.extend(all.map(|ip| subnet(ip, 0)));
+    }
+    NameConstraints {
+        permitted_subtrees,
+        excluded_subtrees,
     }
 }
 

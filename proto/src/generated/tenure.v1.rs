@@ -5246,10 +5246,24 @@ pub struct VouchRequest {
     #[prost(enumeration = "DataEvidence", optional, tag = "5")]
     pub known: ::core::option::Option<i32>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VouchResponse {
     #[prost(enumeration = "DataEvidence", tag = "1")]
     pub evidence: i32,
+    /// What a proxy needs while the agent's own instance is primary. Absent if the agent cannot tell.
+    #[prost(message, optional, tag = "2")]
+    pub barrier: ::core::option::Option<BarrierOffer>,
+}
+/// An account without privileges, with which a proxy checks that replicas have what the primary has confirmed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BarrierOffer {
+    /// The driver that makes those checks. Empty if the instance needs none.
+    #[prost(string, tag = "1")]
+    pub driver: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub username: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub password: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CallRequest {
@@ -8587,7 +8601,11 @@ pub struct Trust {
     pub servers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct StandingRequest {}
+pub struct StandingRequest {
+    /// Also asks for StandingResponse.browser_ca.
+    #[prost(bool, tag = "1")]
+    pub for_browser: bool,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StandingResponse {
     #[prost(message, optional, tag = "1")]
@@ -8614,6 +8632,9 @@ pub struct StandingResponse {
     /// present key if its certificate lacks one of them, and gets only a new certificate.
     #[prost(string, repeated, tag = "8")]
     pub hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// A certificate of the signing CA that is valid only for the names and addresses of the present servers, as PEM.
+    #[prost(string, tag = "9")]
+    pub browser_ca: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RenewRequest {

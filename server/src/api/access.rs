@@ -104,9 +104,11 @@ impl v1::access_server::Access for Service {
     }
 
     async fn standing(&self, request: Request<v1::StandingRequest>) -> Reply<v1::StandingResponse> {
-        self.standing_of(Caller::of(&request))
-            .await
-            .map(Response::new)
+        let mut standing = self.standing_of(Caller::of(&request)).await?;
+        if request.get_ref().for_browser {
+            standing.browser_ca = self.browser_ca().await?;
+        }
+        Ok(Response::new(standing))
     }
 
     async fn renew(&self, request: Request<v1::RenewRequest>) -> Reply<v1::Issued> {

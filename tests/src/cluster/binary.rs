@@ -45,16 +45,30 @@ pub fn example(name: &str) -> Result<PathBuf, ClusterError> {
 /// When the build fails. The message has the compiler's output.
 pub fn recorder() -> std::io::Result<PathBuf> {
     static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
+    let built = BUILT.get_or_init(|| library("recorder"));
+    built.clone().map_err(std::io::Error::other)
+}
+
+/// PostgreSQL's commit guard, as for [`tenure`].
+///
+/// # Errors
+/// When the build fails. The message has the compiler's output.
+pub fn guard() -> std::io::Result<PathBuf> {
+    static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
+    let built = BUILT.get_or_init(|| library("guard"));
+    built.clone().map_err(std::io::Error::other)
+}
+
+fn library(name: &str) -> Result<PathBuf, String> {
     // `cargo test` has built all other libraries in the usual profile, and `--package` would
     // compile libc again.
     let is_usual = profile_directory().is_ok_and(|directory| directory.ends_with("debug"));
     let target = if is_usual {
-        "--lib"
+        "--lib".to_owned()
     } else {
-        "--package=tenure-recorder"
+        format!("--package=tenure-{name}")
     };
-    let built = BUILT.get_or_init(|| build("libtenure_recorder.so", target));
-    built.clone().map_err(std::io::Error::other)
+    build(&format!("libtenure_{name}.so"), &target)
 }
 
 fn build(name: &str, target: &str) -> Result<PathBuf, String> {

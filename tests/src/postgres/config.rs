@@ -9,7 +9,7 @@ pub use crate::mariadb::config::Login;
 /// The service that is failed over.
 pub const SERVICE: &str = "postgres-server";
 
-/// The account of the agents. Only it and [`PROXY`] must give their passwords.
+/// The account of the agents. Only it and the proxies must give their passwords.
 pub const AGENT: Login = Login {
     name: "tenure",
     password: "an agent's word",
@@ -113,6 +113,12 @@ impl Files {
         self.directory.join("data")
     }
 
+    /// The directory with the commit guard, as a package has it.
+    #[must_use]
+    pub fn guard(&self) -> PathBuf {
+        self.directory.join("guard")
+    }
+
     /// The server's log file.
     #[must_use]
     pub fn log(&self) -> PathBuf {
@@ -132,14 +138,21 @@ impl Files {
     }
 }
 
-/// The text of `postgresql.conf`, followed by `more`.
+/// A line for `postgresql.conf` with which the server does not load the commit guard.
+pub const WITHOUT_GUARD: &str = "session_preload_libraries = ''";
+
+/// The text of `postgresql.conf`, followed by `more`. It loads the commit guard from the start, so
+/// that no test has a session from before the agent has added that line.
 #[must_use]
 pub fn settings(files: &Files, address: SocketAddr, more: &str) -> String {
     let (ip, port, directory) = (address.ip(), address.port(), files.directory.display());
+    let guard = files.guard();
     format!(
-        "listen_addresses = '{ip}'\nport = {port}\nunix_socket_directories = '{directory}'\n\
+        "include_if_exists = '{}/tenure_guard.conf'\n\
+         listen_addresses = '{ip}'\nport = {port}\nunix_socket_directories = '{directory}'\n\
          external_pid_file = '{directory}/pid'\nshared_buffers = 16MB\n\
-         dynamic_shared_memory_type = mmap\nmax_slot_wal_keep_size = 1GB\nmin_wal_size = 2MB\n{more}\n"
+         dynamic_shared_memory_type = mmap\nmax_slot_wal_keep_size = 1GB\nmin_wal_size = 2MB\n{more}\n",
+        guard.display()
     )
 }
 
@@ -147,7 +160,7 @@ pub fn settings(files: &Files, address: SocketAddr, more: &str) -> String {
 pub const ADMISSIONS: &str = "\
 local all all trust
 local replication all trust
-host all tenure,tenure_proxy all scram-sha-256
+host all tenure,tenure_proxy,tenure_barrier all scram-sha-256
 host replication tenure all scram-sha-256
 host all all all trust
 host replication all all trust

@@ -59,6 +59,15 @@ pub fn command_line(version: Version, files: &Files) -> Vec<String> {
     words
 }
 
+/// The server's user may be unable to read the directory in which the library was built.
+fn install_guard(directory: &Path) -> std::io::Result<()> {
+    let library = directory.join("tenure_guard.so");
+    std::fs::create_dir_all(directory)?;
+    std::fs::copy(crate::cluster::binary::guard()?, &library)?;
+    let line = format!("session_preload_libraries = '{}'\n", library.display());
+    std::fs::write(directory.join("tenure_guard.conf"), line)
+}
+
 impl Postgres {
     /// Writes the server's data and configuration, and does not start it. `process` must run
     /// [`command_line`].
@@ -73,6 +82,7 @@ impl Postgres {
         more: &str,
     ) -> Result<Self, Error> {
         template.copy_to(&files)?;
+        install_guard(&files.guard()).map_err(Error::file("write", files.guard()))?;
         let mut options = std::fs::File::options();
         options.write(true).create_new(true).mode(0o600);
         let secret = options.open(files.password());

@@ -2,8 +2,10 @@
 //! changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
+use tenure_agent::driver::PASSWORDLESS;
 use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::{ClockReading, Inspection, InspectionFinding, PowerCutLoss, Profile};
 use tenure_client::store::StoreError;
@@ -129,7 +131,7 @@ pub(crate) async fn profile(
             profile.settings.insert(name, value);
         }
     }
-    if !settings.may_differ.iter().any(|name| name == "accounts") {
+    if !settings.accepts("accounts") {
         let open = connections
             .query(
                 On::Watching,
@@ -155,9 +157,32 @@ pub(crate) async fn profile(
         profile
             .lacks
             .extend(of_grants(&mut connections, dialect, &said).await);
+        let passwordless = of_passwordless(&mut connections, dialect, settings).await;
+        profile.lacks.extend(passwordless);
     }
     connections.log_out().await;
     Ok(profile)
+}
+
+/// The server sees the address of a proxy's machine, and not that of its client. The lack of the
+/// right to look has a finding of its own.
+async fn of_passwordless(
+    connections: &mut Connections,
+    dialect: Dialect,
+    settings: &Settings,
+) -> Option<InspectionFinding> {
+    let node = settings.node.as_str();
+    let is_loopback = node == "localhost" || node.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    if is_loopback || settings.accepts(PASSWORDLESS) {
+        return None;
+    }
+    let query = sql::passwordless_accounts(dialect, node);
+    let rows = connections.query(On::Watching, &query).await.ok()?.concat();
+    Some(InspectionFinding::critical(format!(
+        "the account {} has no password, so a proxy on this machine lets everybody who reaches it use that account. \
+         Give it a password, or drop it",
+        rows.first()?.text("account")
+    )))
 }
 
 /// Compares the answers to [`sql::own_grants`] with what the agent needs.
@@ -301,6 +326,19 @@ async fn of_primary(
     Some(InspectionFinding::critical(why))
 }
 
+/// What keeps a copy from replacing the data directory.
+async fn of_places(
+    connections: &mut Connections,
+    own: &Status,
+) -> Result<Option<InspectionFinding>, ConnectionError> {
+    let places = connections.query(On::Watching, &sql::file_places()).await?;
+    let why = places
+        .concat()
+        .first()
+        .and_then(|row| crate::run::copy::unswappable(own.values.text("datadir").as_ref(), row));
+    Ok(why.map(InspectionFinding::warning))
+}
+
 async fn read(
     connections: &mut Connections,
     settings: &Settings,
@@ -312,6 +350,7 @@ async fn read(
     let version = own.text("version");
     let mut found = Inspection {
         version: Some(version.to_owned()),
+        needs_durable_proxy: dialect == Dialect::MariaDb,
         ..Inspection::default()
     };
     if dialect == Dialect::MySql && is_too_old(version) {
@@ -359,14 +398,7 @@ async fn read(
         .lacks
         .extend(of_tables(connections, settings.copy_method(dialect), &own, &account).await?);
     if settings.copy_method(dialect) == CopyMethod::MariadbBackup {
-        let places = connections
-            .query(On::Watching, &sql::file_places())
-            .await?
-            .concat();
-        let why = places.first().and_then(|row| {
-            crate::run::copy::unswappable(own.values.text("datadir").as_ref(), row)
-        });
-        found.lacks.extend(why.map(InspectionFinding::warning));
+        found.lacks.extend(of_places(connections, &own).await?);
     }
     if !own.has_stranded_commits()
         && let Some(Some(filter)) = log_filter(connections, &own).await

@@ -25,6 +25,8 @@
 //!   this before it lets writes in, and changes the number on a serving primary when the leader
 //!   says so (`plan`). Otherwise it ends a wait only by disconnecting the clients (`fence`,
 //!   `ack_waits`).
+//! * In MariaDB any client can end that wait for others, so its proxies send barriers (`barrier`,
+//!   `protect`).
 //! * To stop a replica from acknowledging, the primary locks its account and ends its connection
 //!   (`accounts`). Only then does Tenure's log say that this replica does not count. Only after
 //!   that may fewer replicas acknowledge a commit.
@@ -38,6 +40,7 @@
 //!   primary can do without it (`plan`).
 
 mod answers;
+mod barrier;
 mod connection;
 mod facts;
 mod inspect;
@@ -47,6 +50,7 @@ mod memory;
 #[cfg(test)]
 mod model;
 mod plan;
+mod protect;
 mod read;
 mod release;
 #[cfg(test)]
@@ -87,7 +91,7 @@ use settings::Settings;
 /// The driver `mysql`, for [`AgentConfig::with_stores`](tenure_agent::AgentConfig::with_stores).
 pub const KIND: DriverKind = DriverKind {
     name: machine::DRIVER,
-    barriers: ProxyBarriers::None,
+    barriers: ProxyBarriers::Lent(barrier::barriers),
     needs_agent: false,
     connects_to_others: true,
     make,

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use tenure_core::{Endpoint, Period};
 
 use tenure_agent::driver::helper::{CopyLogin, Donor, Helper};
+use tenure_agent::driver::net::PortOwner;
 use tenure_agent::driver::settings::{
     CommonSettings, OnDiverged, OnRestart, ProcessSettings, Secret, StoreDefaults, StoreLogin, Tls,
     program, read_secret, within,
@@ -73,11 +74,14 @@ pub(crate) type Login = StoreLogin<String>;
 pub(crate) struct Settings {
     /// Where the agent reaches the instance.
     pub(crate) endpoint: Endpoint,
+    /// The name or address under which other machines reach it.
+    pub(crate) node: String,
     /// How the agent logs in, here and at other instances of the service.
     pub(crate) login: Login,
     /// The secret from which the agent derives the password of each account that it creates.
     pub(crate) replication_password: Secret,
     pub(crate) tls: Option<Tls>,
+    pub(crate) owner: PortOwner,
     pub(crate) process: ProcessSettings,
     /// How long one round trip may take.
     pub(crate) answer_within: Duration,
@@ -122,6 +126,11 @@ impl Settings {
         user == READER || self.readers.iter().any(|reader| reader == user)
     }
 
+    /// Whether the operator has listed this in `may_differ`.
+    pub(crate) fn accepts(&self, risk: &str) -> bool {
+        self.may_differ.iter().any(|name| name == risk)
+    }
+
     /// The login of the progress probe.
     pub(crate) fn probe_login(&self) -> Login {
         Login {
@@ -164,6 +173,7 @@ impl Settings {
         let argv = |key, argv: Option<Vec<String>>| argv.map(|argv| program(key, argv)).transpose();
         Ok(Self {
             endpoint: common.endpoint,
+            node: instance.endpoint.bare_host().to_owned(),
             login: Login {
                 username: raw.username,
                 password,
@@ -171,6 +181,7 @@ impl Settings {
             replication_password,
             process: common.process,
             tls: common.tls,
+            owner: common.owner,
             answer_within: common.answer_within,
             fence_within: common.fence_within,
             link_within: common.link_within,

@@ -9,8 +9,9 @@
 //!    never sent.
 //!
 //! Only a step of a plan and the fence can send a write, because the connection demands their
-//! `WriteAccess`. There are two exceptions, and no others:
+//! `WriteAccess`. There are three exceptions, and no others:
 //!
+//! * The audit of a MariaDB sends [`open_proxy_account`].
 //! * The probe's own task sends [`test_write`] to a primary, under an account that a fence stops.
 //! * A new connection for steps first sends [`kill`] for the agent's own previous one, so that no
 //!   abandoned statement takes effect later. If that connection waits for replicas on behalf of
@@ -31,7 +32,7 @@ use tenure_agent::driver::net::host_and_port;
 use tenure_agent::driver::settings::{Secret, Tls};
 use tenure_core::{Endpoint, Epoch};
 
-use crate::facts::accounts::{AccountChange, PROBE, READER, REPLICA_PREFIX};
+use crate::facts::accounts::{AccountChange, PROBE, PROXY, READER, REPLICA_PREFIX};
 use crate::facts::dialect::{Dialect, at_least};
 use crate::facts::events::{Event, EventName};
 use crate::facts::gtid::Gtids;
@@ -486,14 +487,82 @@ pub(crate) fn connection_use() -> Query {
     query("SHOW GLOBAL STATUS LIKE 'Threads_connected'; SELECT @@max_connections AS most")
 }
 
+// ----- The commits that MariaDB confirms without a replica -----
+
+/// The counts of the commits whose wait has ended without an acknowledgement, and then of those
+/// with one.
+pub(crate) fn commit_counts() -> Query {
+    query("SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_%_tx'")
+}
+
+/// Fails with error 1381 once the server has turned its binary log off. The parser checks that, so
+/// the function need not run. Every other way to see it needs a right to read the log.
+pub(crate) fn require_binlog() -> Query {
+    query("DO IF(0, BINLOG_GTID_POS(NULL, NULL), 0)")
+}
+
+/// When the process has started, and whether it takes writes that wait for a replica.
+pub(crate) fn commit_mode() -> Query {
+    query(
+        "SELECT CAST(UNIX_TIMESTAMP() - VARIABLE_VALUE AS SIGNED) AS started, @@GLOBAL.read_only AS read_only, \
+         @@GLOBAL.rpl_semi_sync_master_enabled AS waits FROM information_schema.GLOBAL_STATUS \
+         WHERE VARIABLE_NAME = 'UPTIME'",
+    )
+}
+
+/// The clients that may write, and connect from another machine, on which no durable proxy runs.
+///
+/// Needs `PROCESS`, and `SELECT` on `mysql.*`.
+pub(crate) fn clients_past_proxies(agent: &str) -> Query {
+    let (agent, host) = (literal(agent), "REGEXP_REPLACE(HOST, ':[0-9]+$', '')");
+    let writes = "'Y' IN (Insert_priv, Update_priv, Delete_priv, Execute_priv)";
+    query(format!(
+        "SELECT DISTINCT CONCAT(USER, '@', {host}) AS client FROM information_schema.PROCESSLIST \
+         WHERE USER NOT LIKE 'tenure-%' AND USER <> {agent} AND COMMAND NOT LIKE 'Binlog%' \
+         AND {host} NOT IN ('', 'localhost', '127.0.0.1', '::1') \
+         AND {host} NOT IN (SELECT {host} FROM information_schema.PROCESSLIST WHERE USER = '{PROXY}') \
+         AND BINARY USER IN (SELECT BINARY User FROM mysql.user WHERE {writes} \
+         UNION SELECT BINARY User FROM mysql.db WHERE {writes} UNION SELECT BINARY User FROM mysql.roles_mapping \
+         UNION SELECT BINARY User FROM mysql.procs_priv \
+         UNION SELECT BINARY User FROM mysql.tables_priv WHERE CONCAT(Table_priv, Column_priv) REGEXP 'Insert|Update|Delete') \
+         ORDER BY 1 LIMIT 3"
+    ))
+}
+
 // ----- Accounts -----
 
-/// The accounts of the agent, the probe and the replicas, and the probe's rights.
+/// The accounts without a password that admit the machine at `node`, but not every machine.
+///
+/// Needs `SELECT` on `mysql.*`.
+pub(crate) fn passwordless_accounts(dialect: Dialect, node: &str) -> Query {
+    let node = quoted(node);
+    let open = match dialect {
+        Dialect::MariaDb => {
+            "mysql.global_priv WHERE IFNULL(JSON_VALUE(Priv, '$.authentication_string'), '') = '' \
+             AND IFNULL(JSON_VALUE(Priv, '$.plugin'), '') IN ('', 'mysql_native_password', 'mysql_old_password') \
+             AND NOT JSON_VALUE(Priv, '$.account_locked') <=> 1 AND NOT IFNULL(JSON_VALUE(Priv, '$.ssl_type'), 0) > 1"
+        }
+        Dialect::MySql => {
+            "mysql.user WHERE authentication_string = '' AND plugin LIKE '%\\_password' AND account_locked = 'N' \
+             AND ssl_type IN ('', 'ANY')"
+        }
+    };
+    query(format!(
+        "SELECT CONCAT(QUOTE(User), '@', QUOTE(Host)) AS account FROM {open} AND Host NOT IN ('', '%', 'localhost') \
+         AND (BINARY {node} LIKE BINARY Host OR BINARY Host = BINARY LOWER(@@hostname) \
+         OR INET_ATON({node}) & INET_ATON(SUBSTRING_INDEX(Host, '/', -1)) = INET_ATON(SUBSTRING_INDEX(Host, '/', 1)) \
+         AND Host LIKE '%/%.%') LIMIT 1"
+    ))
+}
+
+/// The accounts of the agent, the probe, the proxies and the replicas, and the probe's rights.
 ///
 /// Needs `SELECT` on `mysql.*`.
 pub(crate) fn accounts(dialect: Dialect, agent: &str) -> Query {
     let agent = literal(agent);
-    let of = format!("WHERE User = {agent} OR User = '{PROBE}' OR User LIKE '{REPLICA_PREFIX}%'");
+    let of = format!(
+        "WHERE User = {agent} OR User IN ('{PROBE}', '{PROXY}') OR User LIKE '{REPLICA_PREFIX}%'"
+    );
     let accounts = match dialect {
         Dialect::MariaDb => format!(
             "SELECT User AS user, Host AS host, JSON_VALUE(Priv, '$.account_locked') = 1 AS locked, \
@@ -1345,6 +1414,19 @@ pub(crate) fn open_replica_account(user: &str, secret: &Secret, tls: Option<&Tls
         create_replica_account(user, secret, tls),
         change_account(user, &AccountChange::Unlock, secret, tls),
     ]))
+}
+
+/// Makes the account of the proxies, or repairs it, on this server alone. Needs `CREATE USER`.
+pub(crate) fn open_proxy_account(secret: &Secret, tls: Option<&Tls>) -> Change {
+    let changes = [
+        AccountChange::Create { is_locked: false },
+        AccountChange::SetPassword,
+        AccountChange::SetTls,
+        AccountChange::Unlock,
+    ];
+    unlogged(in_order(
+        changes.map(|how| change_account(PROXY, &how, secret, tls)),
+    ))
 }
 
 /// Makes the account with which released replicas go on, also if an earlier release has left it.

@@ -5,7 +5,7 @@ use tenure_agent::driver::helper::HelperConfig;
 use tenure_agent::driver::settings::OnRestart;
 use tenure_agent::driver::{
     DriverFuture, FenceStage, Inspection, InstanceAt, Journal, OperatorTools, Prepared, Profile,
-    SettingsError,
+    Protection, ProtectionStage, SettingsError,
     net::{ConnectionError, host_and_port},
 };
 use tenure_client::store::{StoreError, WriteAccess};
@@ -19,7 +19,7 @@ use crate::layout::{Layout, Task};
 use crate::release::Release;
 use crate::run::probe::RowWriter;
 use crate::settings::Settings;
-use crate::{inspect, machine, restart, sql};
+use crate::{inspect, machine, protect, restart, sql};
 
 struct Tools {
     instance: InstanceAt,
@@ -79,6 +79,14 @@ impl OperatorTools for Tools {
                 (OnRestart::Fence, None) | (OnRestart::Leave, _) => Ok(()),
             }
         })
+    }
+
+    fn protect_commits<'a>(
+        &'a self,
+        stage: ProtectionStage,
+        access: &'a WriteAccess,
+    ) -> DriverFuture<'a, Result<Protection, ConnectionError>> {
+        Box::pin(protect::protect(&self.settings, &self.own, stage, access))
     }
 
     fn is_covered_by<'a>(

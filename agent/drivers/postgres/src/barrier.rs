@@ -1,48 +1,34 @@
 //! The barrier of the durable proxy: a commit of its own, which waits for the standbys.
 //!
-//! PostgreSQL reports success for a commit whose wait was cancelled, and shows its rows to
-//! everybody. A later commit that has really waited proves that the standbys have those rows too.
+//! Without the guard, PostgreSQL reports success for a commit whose wait was cancelled, and shows
+//! its rows to everybody. A later commit that has really waited proves that the standbys have those
+//! rows too.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::Deserialize;
-use tenure_agent::driver::settings::{Tls, TlsSettings, read_secret, typed};
-use tenure_agent::driver::{Barrier, Barriers, DriverFuture, SettingsError, Unconfirmed};
+use tenure_agent::driver::{
+    Barrier, BarrierSettings, Barriers, DriverFuture, SettingsError, Unconfirmed,
+};
 use tenure_core::Endpoint;
 use tokio::time::timeout;
 
 use crate::connection::{Connection, Connector, Error, Session};
-use crate::settings::Login;
 use crate::sql;
 
 /// The account of the proxies, unless they are given another. It needs no privilege.
 const USER: &str = "tenure_proxy";
 const WITHIN: Duration = Duration::from_secs(1);
 
-/// Every driver with barriers reads the same table, and that of Redis refuses the unknown keys.
-#[derive(Deserialize)]
-struct RawSettings {
-    username: Option<String>,
-    password: Option<String>,
-    password_file: Option<PathBuf>,
-    tls: Option<TlsSettings>,
-}
-
 pub(crate) fn barriers(table: toml::Table) -> Result<Barriers, SettingsError> {
-    let raw: RawSettings = typed(table)?;
-    let login = Login {
-        username: raw.username.unwrap_or(USER.to_owned()),
-        password: read_secret("password", raw.password, raw.password_file.as_ref())?,
-    };
-    let tls = raw.tls.map(Tls::load).transpose()?;
+    let (login, tls) = BarrierSettings::read(table, USER)?;
     Ok(Arc::new(move |primary: &Endpoint| {
         Box::new(Commit {
             connector: Connector {
                 endpoint: primary.clone(),
                 login: login.clone(),
                 tls: tls.clone(),
+                owner: None,
                 connect_within: WITHIN,
                 answer_within: WITHIN,
             },

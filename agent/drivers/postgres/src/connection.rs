@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tenure_agent::driver::net::{Address, ConnectionError, Denial};
+use tenure_agent::driver::net::{Address, ConnectionError, Denial, PortOwner};
 use tenure_agent::driver::settings::Tls;
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Endpoint;
@@ -132,6 +132,7 @@ pub(crate) struct Connector {
     pub(crate) endpoint: Endpoint,
     pub(crate) login: Login,
     pub(crate) tls: Option<Tls>,
+    pub(crate) owner: Option<PortOwner>,
     pub(crate) connect_within: Duration,
     pub(crate) answer_within: Duration,
 }
@@ -144,6 +145,7 @@ impl Connector {
             endpoint: common.endpoint.clone(),
             login: settings.login.clone(),
             tls: common.tls.clone(),
+            owner: Some(common.owner.clone()),
             connect_within: common.process.connect_within,
             answer_within: common.answer_within,
         }
@@ -171,9 +173,11 @@ impl Connector {
 
     async fn open_once(&self, session: Session) -> Result<Connection, Error> {
         let address = Address::of(&self.endpoint);
-        let stream = address
-            .connect(Instant::now() + self.connect_within)
-            .await?;
+        let until = Instant::now() + self.connect_within;
+        if let Some(owner) = &self.owner {
+            owner.check(&self.endpoint, until).await?;
+        }
+        let stream = address.connect(until).await?;
         within(self.answer_within, async {
             match &self.tls {
                 Some(tls) => {

@@ -1,7 +1,7 @@
 //! The driver of PostgreSQL 15 to 18: how the agent promotes, fences and attaches a server.
 //!
 //! `read.rs` asks the server, and `memory.rs` turns the answers into `facts/`. `plan/` chooses each
-//! step from those, and `run/` takes it. `sql.rs` has every statement that the agent sends, and
+//! step from those, and `run/` takes it. `sql/` has every statement that the agent sends, and
 //! `host/` all that it does past the server.
 //!
 //! # What it relies on
@@ -19,12 +19,15 @@
 //!   a standby whose agent has compared it with this very primary has a name from that list
 //!   (`facts/names.rs`). The list is in force before a promotion, and is empty only if no commit is
 //!   meant to wait.
+//! * **No client can end that wait,** because each session loads the library in `guard/`. Where it
+//!   cannot, the proxies send barriers instead (`tools/protect.rs`).
 //! * Each process is a new run. A primary that syncs each commit continues its earlier run if it
 //!   comes back with a position that it had a few seconds before.
 //! * Every instance keeps the WAL that the others and the archive need (`plan/slots.rs`).
 
 mod barrier;
 mod connection;
+mod conninfo;
 mod facts;
 mod host;
 mod machine;

@@ -47,8 +47,10 @@ const CLIENT_WITHIN: Duration = Duration::from_secs(30);
 /// A group without any rights.
 const NOGROUP: u32 = 65_534;
 
-fn escape(password: &str) -> String {
-    password.replace('\\', "\\\\").replace('\'', "''")
+/// `pg_stat_statements` shows the text of a statement to every monitoring account. So that has only
+/// a verifier, as with `\password` in psql.
+pub(crate) fn escape(password: &str) -> String {
+    postgres_protocol::password::scram_sha_256(password.as_bytes())
 }
 
 /// None if nothing is missing, or if the server's own user cannot log in without a password. On
@@ -66,10 +68,10 @@ async fn create_account(account: NewAccount<'_>) -> Option<()> {
         .statements
         .join("\n");
     let statements = statements.replace(InspectionFinding::PASSWORD, &escape(account.password));
-    // The commit must not wait for a standby that is away, and the log must not get the password.
+    // The commit must not wait for a standby that is away, and no record must get the verifier.
     let script = format!(
         "SET synchronous_commit = local; SET log_statement = none; SET log_min_error_statement = panic; \
-         SET log_min_duration_statement = -1;\n{statements}\n\\echo :ERROR\n"
+         SET log_min_duration_statement = -1; SET pg_stat_statements.track_utility = off;\n{statements}\n\\echo :ERROR\n"
     );
     let port = account.address.port();
     let mut client = tokio::process::Command::new("psql");

@@ -14,6 +14,8 @@ use tenure_agent::driver::settings::{
 use tenure_agent::driver::{InstanceAt, SettingsError};
 use tenure_core::{Endpoint, Period};
 
+use crate::conninfo;
+
 const DEFAULTS: StoreDefaults = StoreDefaults {
     answer_within: Period::from_millis(1_000),
     start_within: Period::from_millis(120_000),
@@ -40,6 +42,9 @@ struct RawSettings {
     pause_within: Period,
     shutdown_within: Period,
     copy_mib_per_second: u16,
+    guard: bool,
+    guard_dir: PathBuf,
+    asynchronous_subscriptions: Vec<String>,
 }
 
 impl Default for RawSettings {
@@ -56,6 +61,9 @@ impl Default for RawSettings {
             pause_within: Period::from_millis(2_000),
             shutdown_within: Period::from_millis(5_000),
             copy_mib_per_second: 64,
+            guard: true,
+            guard_dir: "/usr/lib/tenure".into(),
+            asynchronous_subscriptions: Vec::new(),
         }
     }
 }
@@ -89,6 +97,10 @@ pub(crate) struct Settings {
     pub(crate) shutdown_within: Duration,
     /// How fast a copy of all data may be. 0 for no limit.
     pub(crate) copy_mib_per_second: u16,
+    /// The directory with the commit guard. None if the server is not to load it.
+    pub(crate) guard_dir: Option<String>,
+    /// The subscriptions whose commits need not wait for a standby.
+    pub(crate) asynchronous_subscriptions: Vec<String>,
 }
 
 impl Settings {
@@ -142,7 +154,14 @@ impl Settings {
             pooler,
             shutdown_within: within("shutdown_within", raw.shutdown_within, 100, 600_000)?,
             copy_mib_per_second: raw.copy_mib_per_second,
+            guard_dir: raw.guard.then_some(guard_dir(&raw.guard_dir)?),
+            asynchronous_subscriptions: raw.asynchronous_subscriptions,
         })
+    }
+
+    /// Whether the operator has listed this in `may_differ`.
+    pub(crate) fn accepts(&self, risk: &str) -> bool {
+        self.common.may_differ.iter().any(|name| name == risk)
     }
 
     /// Whether the agent has any way to start the server again after a fence.
@@ -171,8 +190,14 @@ impl Settings {
     }
 
     /// How PostgreSQL's programs reach a primary, as a connection string of libpq. `passfile` has
-    /// the password, because the server logs each new `primary_conninfo`.
-    pub(crate) fn conninfo(&self, primary: &Endpoint, passfile: &std::path::Path) -> String {
+    /// the password, because the server logs each new `primary_conninfo`. `former` is the
+    /// operator's own link, whose further demands on TLS stay.
+    pub(crate) fn conninfo(
+        &self,
+        primary: &Endpoint,
+        passfile: &std::path::Path,
+        former: &str,
+    ) -> String {
         let (host, port) = host_and_port(primary);
         let tls = self.common.tls.as_ref();
         let mut pairs = match tls.and_then(|tls| tls.server_name.as_ref()) {
@@ -199,6 +224,7 @@ impl Settings {
                 "cert" => ("sslcert", path),
                 _ => ("sslkey", path),
             }));
+            pairs.extend(conninfo::further_demands(former));
         }
         let pair = |(key, value): (&str, String)| format!("{key}={}", quoted(&value));
         Vec::from_iter(pairs.into_iter().map(pair)).join(" ")
@@ -209,18 +235,32 @@ impl Settings {
         &self,
         primary: &Endpoint,
         passfile: &std::path::Path,
+        former: &str,
         name: &str,
     ) -> String {
         format!(
             "{} options=-cwal_sender_timeout={LINK_TIMEOUT} application_name={name}",
-            self.conninfo(primary, passfile)
+            self.conninfo(primary, passfile, former)
         )
     }
 }
 
+/// The path goes into `postgresql.conf`.
+fn guard_dir(path: &std::path::Path) -> Result<String, SettingsError> {
+    let text = path.to_str().filter(|text| text.chars().all(is_plain));
+    let text = text.filter(|_| path.is_absolute()).map(str::to_owned);
+    text.ok_or_else(|| {
+        SettingsError(format!(
+            "guard_dir = {path:?} cannot stand in postgresql.conf. Use an absolute path of letters, digits and /._-"
+        ))
+    })
+}
+
+fn is_plain(character: char) -> bool {
+    character.is_ascii_alphanumeric() || "/._-:".contains(character)
+}
+
 fn quoted(value: &str) -> String {
-    let is_plain =
-        |character: char| character.is_ascii_alphanumeric() || "/._-:".contains(character);
     match !value.is_empty() && value.chars().all(is_plain) {
         true => value.to_owned(),
         false => format!("'{}'", value.replace('\\', "\\\\").replace('\'', "\\'")),

@@ -190,6 +190,12 @@ pub(crate) fn list_clients() -> Query {
     Query::of(&["CLIENT", "LIST", "TYPE", "normal"])
 }
 
+/// Makes Redis show each command on this connection, with the address of its client. Needs
+/// `+monitor`.
+pub(crate) fn monitor() -> Query {
+    Query::of(&["MONITOR"])
+}
+
 /// Lists the connections of replicas, with the account of each. Needs `+client|list`.
 pub(crate) fn list_replicas() -> Query {
     Query::of(&["CLIENT", "LIST", "TYPE", "replica"])

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::Deserialize;
+use tenure_agent::driver::net::PortOwner;
 use tenure_agent::driver::settings::{
     CommonSettings, OnDiverged, OnRestart, ProcessSettings, StoreDefaults, StoreLogin, Tls,
     read_secret, within,
@@ -79,6 +80,7 @@ pub(crate) struct Settings {
     /// How the instance logs in at its primary.
     pub(crate) replication: Login,
     pub(crate) tls: Option<Tls>,
+    pub(crate) owner: PortOwner,
     pub(crate) renamed: Renamed,
     pub(crate) process: ProcessSettings,
     /// How long one round trip may take.
@@ -126,6 +128,7 @@ impl Settings {
             )?,
             process: common.process,
             tls: common.tls,
+            owner: common.owner,
             renamed: raw.renamed,
             answer_within: common.answer_within,
             fence_within: common.fence_within,

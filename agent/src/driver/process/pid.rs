@@ -301,12 +301,29 @@ pub struct ListeningSocket {
     pub user: u32,
 }
 
+/// The user whose socket gets the connections to an address of this machine.
+pub fn listener_at(address: SocketAddr) -> Option<u32> {
+    let wanted = address.ip().to_canonical();
+    let takes = |socket: &ListeningSocket| {
+        let ip = socket.address.ip().to_canonical();
+        let takes_all = ip.is_unspecified() && (ip.is_ipv6() || wanted.is_ipv4());
+        socket.address.port() == address.port() && (ip == wanted || takes_all)
+    };
+    let mut sockets = each_listening("self").map(|(_, socket)| socket);
+    sockets.find(takes).map(|socket| socket.user)
+}
+
 /// The listening sockets in a process's network, by inode.
-///
+fn listening(process: &str) -> BTreeMap<u64, ListeningSocket> {
+    each_listening(process).collect()
+}
+
 /// Linux lists listening sockets first, so this stops at the first socket in another state.
 /// `procfs` would read a row for every connection, and a failover would wait for that.
-fn listening(process: &str) -> BTreeMap<u64, ListeningSocket> {
+fn each_listening(process: &str) -> impl Iterator<Item = (u64, ListeningSocket)> + use<> {
     const LISTEN: &str = "0A";
+    // Linux searches its tables until it has filled the buffer.
+    const ROW_BYTES: usize = 150;
     let row = |line: String| {
         let fields = Vec::from_iter(line.split_whitespace());
         fields.get(3).filter(|state| **state == LISTEN)?;
@@ -318,14 +335,14 @@ fn listening(process: &str) -> BTreeMap<u64, ListeningSocket> {
     };
     let tables =
         ["tcp", "tcp6"].map(|table| fs::File::open(format!("/proc/{process}/net/{table}")));
-    let rows = |file| {
-        BufReader::new(file)
+    let rows = move |file| {
+        BufReader::with_capacity(ROW_BYTES, file)
             .lines()
             .skip(1)
             .map_while(Result::ok)
             .map_while(row)
     };
-    tables.into_iter().flatten().flat_map(rows).collect()
+    tables.into_iter().flatten().flat_map(rows)
 }
 
 /// Reads `IP:PORT` in hexadecimal. Linux prints each four bytes of the IP as one number of this

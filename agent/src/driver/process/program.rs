@@ -30,12 +30,21 @@ pub struct CommandSpec<'a> {
 /// The result of a program that has exited.
 #[derive(Debug)]
 pub struct CommandOutput {
+    name: String,
     /// How the program ended.
     pub status: ExitStatus,
     /// The program's standard output.
     pub output: String,
     /// The beginning of the program's standard error, on one line.
     pub complaint: String,
+}
+
+impl CommandOutput {
+    /// Says how the program has ended. It leaves out the arguments, which may hold a password.
+    #[must_use]
+    pub fn ending(&self) -> String {
+        format!("`{}` ended with {}", self.name, self.status)
+    }
 }
 
 /// Runs a program until it exits.
@@ -71,6 +80,7 @@ pub async fn run(errand: CommandSpec<'_>) -> Result<CommandOutput, StoreError> {
     ended.stderr.truncate(COMPLAINT_BYTES_MAX);
     let complaint = String::from_utf8_lossy(&ended.stderr);
     Ok(CommandOutput {
+        name,
         status: ended.status,
         output: String::from_utf8_lossy(&ended.stdout).into_owned(),
         complaint: Vec::from_iter(complaint.split_whitespace()).join(" "),

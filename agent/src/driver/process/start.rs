@@ -94,11 +94,5 @@ async fn start(argv: Vec<String>, within: Duration) -> Result<(), StoreError> {
     if ran.status.success() {
         return Ok(());
     }
-    Err(std::io::Error::other(format!(
-        "`{}` ended with {}. {}",
-        argv.join(" "),
-        ran.status,
-        ran.complaint
-    ))
-    .into())
+    Err(std::io::Error::other(format!("{}. {}", ran.ending(), ran.complaint)).into())
 }

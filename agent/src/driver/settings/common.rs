@@ -9,6 +9,7 @@ use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
 use tenure_core::{Endpoint, Period};
 
 use super::{OnDiverged, ProcessSettings, SettingsError, Tls, TlsSettings, program, typed, within};
+use crate::driver::net::PortOwner;
 use crate::driver::{InstanceAt, rejoin};
 
 /// The keys as an operator writes them.
@@ -57,6 +58,8 @@ pub struct CommonSettings {
     pub link_within: Duration,
     /// The names of the store's settings that are not compared between the instances.
     pub may_differ: Vec<String>,
+    /// Who may listen at the instance's port.
+    pub owner: PortOwner,
     /// What happens to writes that exist only on this instance.
     pub on_diverged: OnDiverged,
     /// Where those writes are saved.
@@ -103,8 +106,10 @@ impl CommonKeys {
         let start_within = self.start_within.unwrap_or(defaults.start_within);
         let answer_within = self.answer_within.unwrap_or(defaults.answer_within);
         let connect_within = or_ms(self.connect_within, 250);
+        let endpoint = self.endpoint.unwrap_or(instance.endpoint.clone());
         Ok(CommonSettings {
-            endpoint: self.endpoint.unwrap_or(instance.endpoint.clone()),
+            owner: PortOwner::new(&endpoint, &instance.directory),
+            endpoint,
             process: ProcessSettings {
                 start: argv("start", self.start)?,
                 stop: argv("stop", self.stop)?,

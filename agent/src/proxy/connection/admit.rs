@@ -9,13 +9,16 @@ use tokio::time::timeout;
 
 use super::connect::Obstacle;
 use super::{AGAIN_AFTER, Proxy};
-use crate::driver::{Barriers, PrimaryId};
+use crate::driver::{Barriers, LentLogin};
 use crate::proxy::output_commit::{BarrierState, OutputCommit};
+use crate::proxy::routes::Durability;
 
 /// An output commit, and its primary.
 pub(super) struct LatestCommit {
     pub(super) primary: Endpoint,
     pub(super) commit: Arc<OutputCommit>,
+    /// The login of its barriers, if that is not the proxy's own.
+    lent: Option<LentLogin>,
     /// Whether a barrier was confirmed while the primary was vouched for. Each later barrier shows
     /// that the data are still those.
     is_vouched: bool,
@@ -39,14 +42,10 @@ impl Proxy {
     pub(super) async fn passed_output_commit(
         &self,
         target: &Endpoint,
-        driver: &str,
+        durability: &Durability,
         obstacle: &mut Option<Obstacle>,
     ) -> Result<Arc<OutputCommit>, Obstacle> {
-        let barriers = self
-            .barriers
-            .get(driver)
-            .ok_or_else(|| Obstacle::NoDriver(driver.to_owned()))?;
-        let output_commit = self.output_commit_at(target, barriers)?;
+        let output_commit = self.output_commit_at(target, durability)?;
         if !output_commit.is_ready() {
             let unconfirmed = || Obstacle::Unconfirmed(target.clone(), output_commit.error());
             let mut passing = std::pin::pin!(output_commit.pass());
@@ -62,14 +61,24 @@ impl Proxy {
         Ok(output_commit)
     }
 
+    pub(super) fn barriers_of(&self, durability: &Durability) -> Result<Barriers, Obstacle> {
+        let source = self.barriers.get(durability.driver.as_str());
+        let source = source.ok_or_else(|| Obstacle::NoDriver(durability.driver.clone()))?;
+        let barriers = source.with(durability.lent.as_ref());
+        barriers.map_err(Obstacle::Settings)
+    }
+
     /// The output commit for new connections. Only an instance that is vouched for gets a new one.
-    fn output_commit_at(
+    pub(super) fn output_commit_at(
         &self,
         target: &Endpoint,
-        barriers: &Barriers,
+        durability: &Durability,
     ) -> Result<Arc<OutputCommit>, Obstacle> {
         let mut slot = self.output_commit.lock();
-        if let Some(latest) = slot.as_mut().filter(|latest| latest.primary == *target) {
+        let is_current = |latest: &&mut LatestCommit| {
+            latest.primary == *target && latest.lent == durability.lent
+        };
+        if let Some(latest) = slot.as_mut().filter(is_current) {
             if latest.commit.condition().borrow().barriers != BarrierState::Ended {
                 return match self.require_voucher(target) {
                     Err(why @ Obstacle::Denied(..)) => Err(why),
@@ -85,11 +94,8 @@ impl Proxy {
             }
         }
         self.require_voucher(target)?;
-        let primary = slot
-            .as_ref()
-            .map_or(0, |former| former.commit.primary.0 + 1);
+        let barriers = self.barriers_of(durability)?;
         let commit = Arc::new(OutputCommit::new(
-            PrimaryId(primary),
             || barriers(target),
             self.routes.clone(),
             self.config.wait,
@@ -97,6 +103,7 @@ impl Proxy {
         *slot = Some(LatestCommit {
             primary: target.clone(),
             commit: commit.clone(),
+            lent: durability.lent.clone(),
             is_vouched: false,
             reported_in: None,
         });

@@ -9,10 +9,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::{AGAIN_AFTER, Proxy, Stage};
-use crate::driver::Unconfirmed;
 use crate::driver::net::ConnectionError;
+use crate::driver::{SettingsError, Unconfirmed};
 use crate::proxy::relay::{Downstream, Upstream};
-use crate::proxy::routes::Routes;
+use crate::proxy::routes::{Durability, Routes};
 
 /// The timeout for connecting to one instance. After it, the proxy tries the next instance.
 pub(super) const CONNECT_WITHIN: Duration = Duration::from_millis(500);
@@ -34,6 +34,8 @@ pub(super) enum Obstacle {
          which a failover can lose writes"
     )]
     NoDriver(String),
+    #[error("the proxy's settings allow no barrier: {0}")]
+    Settings(#[source] SettingsError),
     #[error("{0}: {1}")]
     Unreachable(Endpoint, #[source] ConnectionError),
     #[error("{0}: {1}")]
@@ -147,14 +149,11 @@ impl Proxy {
                 tried = 0;
                 continue;
             };
-            let driver = durability
-                .as_ref()
-                .map(|durability| durability.driver.as_str());
             let connected = tokio::select! {
                 // Only this one knows why an instance that is dropped already is not served.
                 biased;
-                connected = self.connect_to(&target, driver, obstacle) => connected,
-                () = self.dropped(&target, driver.is_some()) => Err(Obstacle::Dropped(target.clone())),
+                connected = self.connect_to(&target, durability.as_ref(), obstacle) => connected,
+                () = self.dropped(&target, durability.is_some()) => Err(Obstacle::Dropped(target.clone())),
             };
             match connected {
                 Ok(upstream) => return upstream,
@@ -169,11 +168,14 @@ impl Proxy {
     async fn connect_to(
         &self,
         target: &Endpoint,
-        driver: Option<&str>,
+        durability: Option<&Durability>,
         obstacle: &mut Option<Obstacle>,
     ) -> Result<Upstream, Obstacle> {
-        let output_commit = match driver {
-            Some(driver) => Some(self.passed_output_commit(target, driver, obstacle).await?),
+        let output_commit = match durability {
+            Some(durability) => Some(
+                self.passed_output_commit(target, durability, obstacle)
+                    .await?,
+            ),
             None => self.require_voucher(target).map(|()| None)?,
         };
         let stream = self.dialer.connect(target, CONNECT_WITHIN).await;
@@ -184,7 +186,7 @@ impl Proxy {
         let dialer = self.dialer.clone();
         let upstream = Upstream::new(target.clone(), stream, output_commit, dialer);
         // The instance may have gone away while the proxy was connecting.
-        if driver.is_none() {
+        if durability.is_none() {
             self.require_voucher(target)?;
         }
         Ok(upstream)

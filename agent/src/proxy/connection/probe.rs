@@ -12,6 +12,7 @@ use super::Proxy;
 use super::connect::{CONNECT_WITHIN, Obstacle};
 use crate::driver::net::knock;
 use crate::proxy::report::{ProxyReport, REPORTED_AFTER};
+use crate::proxy::routes::Durability;
 
 /// The pause between two tests, and the time for a barrier.
 const EVERY: Duration = Duration::from_millis(700);
@@ -79,12 +80,8 @@ impl Proxy {
         }
         let routes = self.routes.borrow().clone();
         let mut error = self.without_target(&routes);
-        let driver = routes
-            .durability
-            .as_ref()
-            .map(|durability| durability.driver.as_str());
         for target in routes.groups.iter().flatten() {
-            match self.test_target(target, driver).await {
+            match self.test_target(target, routes.durability.as_ref()).await {
                 Ok(()) => return Ok(()),
                 Err(why) => error = why,
             }
@@ -92,16 +89,20 @@ impl Proxy {
         Err(error)
     }
 
-    async fn test_target(&self, target: &Endpoint, driver: Option<&str>) -> Result<(), Obstacle> {
+    async fn test_target(
+        &self,
+        target: &Endpoint,
+        durability: Option<&Durability>,
+    ) -> Result<(), Obstacle> {
         let knocked = knock(target, Instant::now() + CONNECT_WITHIN).await;
         knocked.map_err(|why| Obstacle::Unreachable(target.clone(), why))?;
-        let Some(driver) = driver else {
+        let Some(durability) = durability else {
             return self.require_voucher(target);
         };
         let mut obstacle = None;
         let passed = timeout(
             EVERY,
-            self.passed_output_commit(target, driver, &mut obstacle),
+            self.passed_output_commit(target, durability, &mut obstacle),
         )
         .await;
         match passed {

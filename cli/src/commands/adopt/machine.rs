@@ -20,6 +20,13 @@ use tenure_agent::driver::{
 use tenure_client::store::{StoreError, WriteAccess};
 use toml_edit::InlineTable;
 
+impl Store {
+    /// Whether a failover can lose the writes of clients that go past the proxy.
+    pub(super) fn needs_durable_proxy(&self) -> bool {
+        self.database.has_durable_proxy || self.found.needs_durable_proxy
+    }
+}
+
 /// Adds the proxy, or moves it to the address that the operator has given. Only a durable proxy is
 /// published, because clients of any other database lose nothing by connecting directly.
 pub(super) fn add_proxy(
@@ -29,7 +36,7 @@ pub(super) fn add_proxy(
 ) -> Result<(), CommandError> {
     let (service, own_ip) = (&store.service, store.address.ip());
     let old = file.proxy(service).map(str::to_owned);
-    let must_publish = store.database.has_durable_proxy;
+    let must_publish = store.needs_durable_proxy();
     if wanted.is_none() && old.is_some() && (!must_publish || file.published(service).is_some()) {
         return Ok(());
     }
@@ -58,6 +65,12 @@ pub(super) fn add_proxy(
             "the proxy of {service} needs an address of this machine with a free port. Give one with --proxy"
         )));
     };
+    if own_ip.is_loopback() && !listen.ip().is_loopback() && store.password.is_none() {
+        return Err(CommandError::invalid(format!(
+            "{service} admits only its own machine, and needs no password, so a proxy at {listen} would open it to \
+             the network. Give it a password, or give --proxy an address on loopback"
+        )));
+    }
     // Other machines cannot reach a proxy on loopback.
     let publish =
         (must_publish && (!listen.ip().is_loopback() || own_ip.is_loopback())).then(|| {
@@ -86,7 +99,7 @@ pub(super) fn add_tls(
     }
     let paths = Vec::from_iter(files.iter().map(|(_, path)| path.as_path()));
     // A proxy without barriers passes TLS through, and needs no file for it.
-    let (readers, who): (&[Daemon], _) = match store.database.has_durable_proxy {
+    let (readers, who): (&[Daemon], _) = match store.needs_durable_proxy() {
         true => (&[Daemon::Agent, Daemon::Proxy], "the agent and the proxy"),
         false => (&[Daemon::Agent], "the agent"),
     };

@@ -349,6 +349,12 @@ fn tell_applications(
         )
     });
     next.push(format!("  {}", all.join("  ")));
+    if store.needs_durable_proxy() && !store.database.has_durable_proxy {
+        next.push(format!(
+            "A failover can lose a commit that goes straight to port {}, if any client cancels a statement just then.",
+            store.address.port()
+        ));
+    }
     next.extend(listen_at.and_then(|listen| addresses_without_proxy(store, listen)));
     setup
         .report

@@ -170,6 +170,7 @@ impl Service {
                 ask_again_ms: STANDING_EVERY_MS * state.access().identities.len() as u64,
                 modified: identity.modified.0,
                 keeps_old_key,
+                browser_ca: String::new(),
                 hosts: if has_taken_over { hosts } else { Vec::new() },
                 due: has_taken_over && is_due && identity.rights.role != AccessRole::Server,
                 next_key: identity
@@ -260,6 +261,27 @@ impl Service {
         self.issue(&signer, of, key, since, &hosts, successions)
     }
 
+    /// A browser trusts an imported CA for every web site, and a storage node chooses its own
+    /// names. So a browser gets a certificate that covers only the servers.
+    pub(super) async fn browser_ca(&self) -> Result<String, Status> {
+        let signer = self.signer().await?;
+        let mut hosts = self.hosts_of_servers();
+        hosts.push(self.name_of_all_servers());
+        signer.ca_limited_to(&hosts).map_err(failed)
+    }
+
+    fn hosts_of_servers(&self) -> Vec<String> {
+        let servers = self.consensus.group().servers;
+        let apis = servers
+            .iter()
+            .filter_map(|server| Endpoint::new(&server.peer.api).ok());
+        Vec::from_iter(apis.filter_map(|api| canonical_host(api.bare_host())))
+    }
+
+    fn name_of_all_servers(&self) -> String {
+        format!("{}.tenure", self.consensus.cluster())
+    }
+
     /// The hosts for the certificate of a caller at the address `from`.
     ///
     /// A node chooses its names itself. With the name of a server, it could pose as that server to
@@ -275,12 +297,7 @@ impl Service {
         if claimed.is_empty() {
             return Vec::new();
         }
-        let servers = self.consensus.group().servers;
-        let apis = servers
-            .iter()
-            .filter_map(|server| Endpoint::new(&server.peer.api).ok());
-        let of_servers = Vec::from_iter(apis.filter_map(|api| canonical_host(api.bare_host())));
-        let of_all_servers = format!("{}.tenure", self.consensus.cluster());
+        let (of_servers, of_all_servers) = (self.hosts_of_servers(), self.name_of_all_servers());
         let mut hosts = Vec::new();
         for host in claimed.iter().filter_map(|host| canonical_host(host)) {
             if host != of_all_servers && (!of_servers.contains(&host) || is_at(&host, from).await) {

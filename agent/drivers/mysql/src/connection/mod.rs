@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, DriverError, Error, IoError, OptsBuilder, Value};
-use tenure_agent::driver::net::{Address, ConnectionError, Denial, unconnected};
+use tenure_agent::driver::net::{Address, ConnectionError, Denial, PortOwner, unconnected};
 use tenure_agent::driver::settings::Tls;
 use tenure_client::store::WriteAccess;
 use tenure_core::{Endpoint, Epoch};
@@ -128,6 +128,7 @@ pub(crate) struct Connector {
     place: Address,
     login: Arc<Login>,
     tls: Option<Tls>,
+    owner: Option<PortOwner>,
     /// The instance's process on this machine. None for the instance of another node.
     process: Option<KnownProcess>,
     pub(crate) within: Duration,
@@ -140,8 +141,27 @@ impl Connector {
             place: Address::of(&settings.endpoint),
             login: Arc::new(settings.login.clone()),
             tls: settings.tls.clone(),
+            owner: Some(settings.owner.clone()),
             process: Some(KnownProcess::default()),
             within: settings.process.connect_within,
+        }
+    }
+
+    /// For a proxy, which has no instance of its own.
+    pub(crate) fn at(
+        endpoint: &Endpoint,
+        login: Login,
+        tls: Option<Tls>,
+        within: Duration,
+    ) -> Self {
+        Self {
+            endpoint: endpoint.clone(),
+            place: Address::of(endpoint),
+            login: Arc::new(login),
+            tls,
+            owner: None,
+            process: None,
+            within,
         }
     }
 
@@ -206,6 +226,9 @@ impl Connector {
 
     async fn logged_in(&self) -> Result<Conn, ConnectionError> {
         let until = Instant::now() + self.within;
+        if let Some(owner) = &self.owner {
+            owner.check(&self.endpoint, until).await?;
+        }
         let mut latest = ConnectionError::Refused;
         for address in self.place.addresses(until).await? {
             let secure = self.tls.as_ref();

@@ -23,6 +23,9 @@ pub(crate) const READER: &str = "tenure-replica-reader";
 /// The account of the progress probe.
 pub(crate) const PROBE: &str = "tenure-probe";
 
+/// The account with which the proxies of MariaDB read its counters. It has no privileges.
+pub(crate) const PROXY: &str = "tenure-proxy";
+
 /// An account as it is on the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Account {

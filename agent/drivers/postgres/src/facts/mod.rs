@@ -4,6 +4,7 @@ pub(crate) mod history;
 pub(crate) mod jobs;
 pub(crate) mod names;
 pub(crate) mod obstacles;
+pub(crate) mod safeguards;
 pub(crate) mod snapshot;
 pub(crate) mod wal;
 
@@ -23,7 +24,7 @@ use tenure_core::{CopyNeed, Endpoint, Epoch, Position};
 use crate::settings::Settings;
 use jobs::{Job, Jobs};
 use names::StandbyList;
-use snapshot::{Server, Snapshot, Values};
+use snapshot::{Server, Setting, Snapshot, Values};
 
 /// Where a server has its files and its programs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,6 +129,13 @@ pub(crate) struct Notes {
 impl Notes {
     pub(crate) fn is_managed(&self) -> bool {
         self.role != Role::Unmanaged
+    }
+
+    /// The `primary_conninfo` that the instance had before its first role.
+    pub(crate) fn former_link(&self) -> &str {
+        let values = self.of_operator.found();
+        let link = values.and_then(|values| values.get(&Setting::PrimaryConninfo));
+        link.map_or("", String::as_str)
     }
 
     /// Where a copy puts the present data. A retry must not overwrite the instance's own.

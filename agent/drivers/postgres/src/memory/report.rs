@@ -8,6 +8,7 @@ use tenure_core::{
 };
 
 use super::Memory;
+use crate::conninfo;
 use crate::facts::jobs::Job;
 use crate::facts::obstacles::obstacles;
 use crate::facts::snapshot::Slot;
@@ -112,6 +113,11 @@ impl Memory {
         }
     }
 
+    fn weakened_link(&self) -> Option<String> {
+        let lacks_tls = self.known.settings.common.tls.is_none();
+        conninfo::weakening(self.notes().former_link()).filter(|_| lacks_tls)
+    }
+
     /// Why the instance can neither follow nor take over.
     fn why_failing(&self, facts: &Facts, now: Moment) -> Option<String> {
         if !self.notes().is_managed() {
@@ -119,6 +125,7 @@ impl Memory {
                 .into_iter()
                 .next()
                 .map(|found| found.what);
+            let obstacle = obstacle.or_else(|| self.weakened_link());
             return obstacle.or((!self.known.settings.can_start()).then(|| NO_START.to_owned()));
         }
         // The leader chooses no instance that is failing, and soon stops counting on it.
@@ -246,6 +253,7 @@ impl Memory {
         if known.notes.is_managed() && !known.settings.can_start() {
             warnings.push(NO_START.to_owned());
         }
+        warnings.extend(self.weakened_link());
         warnings.extend(self.slots_at_risk(facts));
         warnings
     }
@@ -254,14 +262,7 @@ impl Memory {
     /// because its consumer would skip changes without noticing.
     fn slots_at_risk(&self, facts: &Facts) -> Option<String> {
         let own = &facts.own.status;
-        if self
-            .known
-            .settings
-            .common
-            .may_differ
-            .iter()
-            .any(|name| name == LOGICAL_SLOTS)
-        {
+        if self.known.settings.accepts(LOGICAL_SLOTS) {
             return None;
         }
         let names = |slots: &[Slot], is_lost: &dyn Fn(&Slot) -> bool| {

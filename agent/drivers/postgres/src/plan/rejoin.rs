@@ -46,7 +46,12 @@ impl Known {
         let passfile = self.notes.layout.as_ref()?.passfile();
         Some(Link {
             primary: primary.clone(),
-            conninfo: self.settings.standby_conninfo(primary, &passfile, &name),
+            conninfo: self.settings.standby_conninfo(
+                primary,
+                &passfile,
+                self.notes.former_link(),
+                &name,
+            ),
         })
     }
 

@@ -45,7 +45,7 @@ async fn run_program(
     match ran.status.success() {
         true => Ok(()),
         false => Err(StoreError::Local {
-            what: format!("`{}` ended with {}", argv.join(" "), ran.status),
+            what: ran.ending(),
             why: ran.complaint,
         }),
     }
@@ -218,7 +218,8 @@ impl Postgres {
 
     fn replacing_task(&self, step: &Step) -> Option<Task> {
         let passfile = self.memory.notes().layout.as_ref()?.passfile();
-        let source = |primary| self.settings.conninfo(primary, &passfile);
+        let former = self.memory.notes().former_link();
+        let source = |primary| self.settings.conninfo(primary, &passfile, former);
         if let Step::Rewind(_, link, _) = step {
             let (source, settings) = (
                 source(&link.primary),

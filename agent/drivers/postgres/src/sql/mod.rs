@@ -1,8 +1,12 @@
 //! Every statement that the agent sends to PostgreSQL.
 //!
 //! A [`Query`] changes nothing, and returns one value. A [`Statement`] changes the server, and
-//! needs a `WriteAccess`. Five statements run a fixed shell command as the database's user, in its
+//! needs a `WriteAccess`. Some statements run a fixed shell command as the database's user, in its
 //! data directory: a failover must not wait for the helper to start, and another machine has none.
+
+pub(crate) mod protection;
+
+use std::net::IpAddr;
 
 use tenure_core::Epoch;
 
@@ -228,8 +232,23 @@ pub(crate) fn config_files() -> Query {
     ))
 }
 
-/// What `tenure check` and the comparison of instances need beyond a reading.
-pub(crate) fn inspection() -> Query {
+/// The first line of `pg_hba.conf` that lets a node in without a password, but not everybody. A
+/// proxy on that node would let everybody in.
+fn trusting_line(node: Option<IpAddr>) -> String {
+    let node = node.map_or("NULL".to_owned(), |ip| format!("'{ip}'"));
+    format!(
+        "SELECT min(line_number) FROM pg_hba_file_rules,
+            (SELECT {node}::inet UNION SELECT inet_server_addr() UNION SELECT client_addr FROM pg_stat_replication) node (ip)
+        WHERE type LIKE 'host%' AND auth_method IN ('trust', 'ident') AND NOT (ip <<= '127.0.0.0/8' OR ip = '::1')
+            AND CASE WHEN netmask IS NULL THEN address IN ('samehost', 'samenet')
+                WHEN netmask IN ('0.0.0.0', '::') OR family(ip) <> family(netmask::inet) THEN false
+                ELSE ip & netmask::inet = address::inet & netmask::inet END"
+    )
+}
+
+/// What `tenure check` and the comparison of instances need beyond a reading. `node` is the
+/// address of the agent's machine.
+pub(crate) fn inspection(node: Option<IpAddr>) -> Query {
     Query(format!(
         "SELECT json_build_object(
         'config_file', current_setting('config_file'),
@@ -242,13 +261,15 @@ pub(crate) fn inspection() -> Query {
             FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase
             WHERE EXISTS (SELECT FROM unnest(setconfig) pair
                 WHERE pair ~* '^synchronous_commit=(off|local|remote_write|false|no|0)$')),
+        'trusting_line', ({trusting}),
         'has_tablespaces', EXISTS (SELECT FROM pg_tablespace WHERE oid >= 16384),
         'has_patroni', EXISTS (SELECT FROM pg_stat_activity WHERE application_name LIKE 'Patroni%'),
         'compared', json_build_object(
             'wal_level', current_setting('wal_level'),
             'archive_mode', current_setting('archive_mode'),
             'shared_preload_libraries', current_setting('shared_preload_libraries')))::text",
-        own = names()
+        own = names(),
+        trusting = trusting_line(node),
     ))
 }
 
@@ -380,7 +401,7 @@ pub(crate) fn drop_slot(name: &str) -> Statement {
     ))
 }
 
-/// `command` must contain nothing but constants and numbers.
+/// `command` must contain nothing but constants, numbers and quoted words.
 fn shell(command: &str) -> String {
     format!("COPY (SELECT WHERE false) TO PROGRAM {}", literal(command))
 }
@@ -418,7 +439,8 @@ pub(crate) fn stop_at_once() -> Statement {
     Statement(shell("kill -QUIT $(head -n 1 postmaster.pid)"))
 }
 
-/// Gives the agent its account, for the server's own `psql`. `password` is a [`literal`]'s inside.
+/// Gives the agent its account, for the server's own `psql`. `password` is a verifier, or stands
+/// for one.
 pub(crate) fn create_account(user: &str, password: &str) -> Vec<String> {
     let user = format!("\"{}\"", user.replace('"', "\"\""));
     vec![

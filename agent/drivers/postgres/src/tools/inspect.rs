@@ -6,10 +6,11 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 use tenure_agent::driver::net::{ConnectionError, Denial, endpoint_of};
-use tenure_agent::driver::{Inspection, InspectionFinding, PowerCutLoss, Profile};
+use tenure_agent::driver::{Inspection, InspectionFinding, PASSWORDLESS, PowerCutLoss, Profile};
 use tenure_core::{Endpoint, Mode, wording};
 
 use crate::connection::{Connector, Depth, Error, Session};
+use crate::conninfo;
 use crate::facts::obstacles::obstacles;
 use crate::facts::snapshot::{Setting, Snapshot, Status};
 use crate::host::find_postmaster;
@@ -28,6 +29,8 @@ pub(super) struct Details {
     on_command_line: Vec<String>,
     /// The roles and databases whose commits do not wait until a standby has them on disk.
     unwaiting: Vec<String>,
+    /// The first line of `pg_hba.conf` that admits a node without a password, but not everybody.
+    trusting_line: Option<u32>,
     has_tablespaces: bool,
     has_patroni: bool,
     compared: BTreeMap<String, String>,
@@ -62,11 +65,12 @@ pub(super) fn unread(settings: &Settings, error: &ConnectionError) -> Inspection
 }
 
 impl Inspected {
-    pub(super) async fn read(connector: &Connector) -> Result<Self, Error> {
+    pub(super) async fn read(settings: &Settings, connector: &Connector) -> Result<Self, Error> {
+        let node = settings.instance.endpoint.bare_host().parse().ok();
         let mut connection = connector.open(Session::Other).await?;
         Ok(Self {
             own: connection.snapshot(Depth::Whole).await?,
-            details: connection.ask(&sql::inspection()).await?,
+            details: connection.ask(&sql::inspection(node)).await?,
         })
     }
 
@@ -144,11 +148,7 @@ impl Inspected {
                  it as docs/guides/patroni.md describes",
             ));
         }
-        let is_accepted = settings
-            .common
-            .may_differ
-            .iter()
-            .any(|name| name == Setting::SynchronousCommit.name());
+        let is_accepted = settings.accepts(Setting::SynchronousCommit.name());
         if !details.unwaiting.is_empty() && !is_accepted {
             lacks.push(InspectionFinding::warning(format!(
                 "a failover can lose the commits of {}, whose synchronous_commit does not wait for a standby's disk. \
@@ -161,7 +161,22 @@ impl Inspected {
                 "fsync is off, so a power cut can damage this server's data. Turn it on",
             ));
         }
+        lacks.extend(self.leaks(settings).map(InspectionFinding::critical));
         lacks
+    }
+
+    /// How the agent or its proxy would weaken the server's security.
+    fn leaks(&self, settings: &Settings) -> impl Iterator<Item = String> {
+        let link = self.own.status.setting(Setting::PrimaryConninfo);
+        let weakened = conninfo::weakening(link).filter(|_| settings.common.tls.is_none());
+        let line = self.details.trusting_line;
+        let trusting = line.filter(|_| !settings.accepts(PASSWORDLESS)).map(|line| {
+            format!(
+                "line {line} of pg_hba.conf admits a node without a password, so a proxy there admits everybody who \
+                 reaches it. Give that line the method scram-sha-256, and reload the server"
+            )
+        });
+        weakened.into_iter().chain(trusting)
     }
 
     /// What an operator should know before the first failover, and may well accept.

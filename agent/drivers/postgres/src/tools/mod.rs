@@ -1,6 +1,7 @@
 //! What the commands of an operator do with PostgreSQL while no agent needs to run.
 
 mod inspect;
+mod protect;
 mod release;
 
 use std::path::Path;
@@ -10,8 +11,8 @@ use tenure_agent::driver::helper::HelperConfig;
 use tenure_agent::driver::net::{ConnectionError, host_and_port};
 use tenure_agent::driver::process::pid::{self, LocalProcess};
 use tenure_agent::driver::{
-    DriverFuture, FenceStage, Inspection, InstanceAt, OperatorTools, Prepared, Profile,
-    SettingsError,
+    DriverFuture, FenceStage, Inspection, InspectionFinding, InstanceAt, OperatorTools, Prepared,
+    Profile, Protection, ProtectionStage, SettingsError,
 };
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::{Endpoint, Epoch, Position};
@@ -27,6 +28,7 @@ use release::Release;
 struct Tools {
     settings: Settings,
     connector: Connector,
+    protected: protect::Done,
 }
 
 pub(crate) fn make(
@@ -38,13 +40,30 @@ pub(crate) fn make(
     Ok(Box::new(Tools {
         settings,
         connector,
+        protected: protect::Done::default(),
     }))
 }
 
 impl Tools {
     async fn read(&self, other: Option<&Endpoint>) -> Result<Inspected, ConnectionError> {
         let connector = self.connector.to(other.unwrap_or(&self.connector.endpoint));
-        Ok(Inspected::read(&connector).await?)
+        Ok(Inspected::read(&self.settings, &connector).await?)
+    }
+
+    /// Adds what the agent will change to protect the commits.
+    async fn add_safeguards(&self, inspection: &mut Inspection) -> Result<(), ConnectionError> {
+        let connection = self.connector.open(Session::Other).await?;
+        let found = protect::read(&self.settings, &connection).await?;
+        let obstacle = found.obstacle(self.settings.guard_dir.as_deref());
+        inspection.needs_durable_proxy = obstacle.is_some() && !found.loads_guard;
+        let unwaiting = protect::unwaiting(&self.settings, &found);
+        inspection.lacks.extend(unwaiting.into_iter().map(|name| {
+            InspectionFinding::warning(format!(
+                "the subscription {name} waits for no standby, so a failover could lose its rows. The agent makes it \
+                 wait while other commits do, unless you list it in asynchronous_subscriptions"
+            ))
+        }));
+        Ok(())
     }
 
     async fn position(&self, at: &Endpoint) -> Result<Position, ConnectionError> {
@@ -99,6 +118,9 @@ impl OperatorTools for Tools {
             let mut inspection = found.inspection();
             if other.is_none() {
                 inspection.lacks.extend(found.advice(&self.settings));
+                if let Err(why) = self.add_safeguards(&mut inspection).await {
+                    inspection.lacks.push(inspect::unread(&self.settings, &why));
+                }
                 inspection.add_profile(self).await;
             }
             inspection
@@ -130,6 +152,22 @@ impl OperatorTools for Tools {
                 .ok_or_else(|| StoreError::Blocked(crate::read::NOT_LOCAL.to_owned()))?;
             let layout = Layout::of(server);
             layout.try_fence(&self.settings, &postmaster, stage).await
+        })
+    }
+
+    fn protect_commits<'a>(
+        &'a self,
+        stage: ProtectionStage,
+        access: &'a WriteAccess,
+    ) -> DriverFuture<'a, Result<Protection, ConnectionError>> {
+        Box::pin(async move {
+            let round = protect::Round {
+                settings: &self.settings,
+                connection: &self.connector.open(Session::Other).await?,
+                done: &self.protected,
+                access,
+            };
+            Ok(round.run(stage).await?)
         })
     }
 

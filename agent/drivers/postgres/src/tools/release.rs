@@ -92,8 +92,10 @@ impl<'a> Release<'a> {
 
     /// Returns sentences on what was done.
     pub(super) async fn run(self, access: &WriteAccess) -> Result<Vec<String>, Error> {
+        // Even a server that has had no role may have the guard.
+        let unprotected = super::protect::release(self.settings, &self.connection, access).await?;
         if self.role == FinalRole::Untouched {
-            return Ok(Vec::new());
+            return Ok(unprotected);
         }
         let (status, is_primary) = (&self.own.status, self.role == FinalRole::Primary);
         let restored = self
@@ -139,6 +141,7 @@ impl<'a> Release<'a> {
                  {user} NOSUPERUSER`"
             )
         }));
+        said.extend(unprotected);
         said.extend(restored.remark);
         Ok(said)
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Pipeline, RedisConnectionInfo};
-use tenure_agent::driver::net::{Address, ConnectionError, Denial};
+use tenure_agent::driver::net::{Address, ConnectionError, Denial, PortOwner};
 use tenure_agent::driver::settings::{Tls, days_left};
 use tenure_client::store::WriteAccess;
 use tenure_core::Endpoint;
@@ -51,6 +51,7 @@ pub(crate) struct Connector {
     place: Address,
     login: Arc<Login>,
     tls: Option<Tls>,
+    owner: Option<PortOwner>,
     renamed: Arc<Renamed>,
     pub(crate) within: Duration,
 }
@@ -59,7 +60,11 @@ impl Connector {
     pub(crate) fn new(settings: &Settings) -> Self {
         let login = Arc::new(settings.login.clone());
         let within = settings.process.connect_within;
-        Self::at(&settings.endpoint, login, settings.tls.clone(), within).knowing(&settings.renamed)
+        let plain = Self::at(&settings.endpoint, login, settings.tls.clone(), within);
+        Self {
+            owner: Some(settings.owner.clone()),
+            ..plain.knowing(&settings.renamed)
+        }
     }
 
     pub(crate) fn knowing(self, renamed: &Renamed) -> Self {
@@ -78,6 +83,7 @@ impl Connector {
             place: Address::of(endpoint),
             login,
             tls,
+            owner: None,
             renamed: Arc::default(),
             within,
         }
@@ -101,10 +107,17 @@ impl Connector {
         self.place.connect(Instant::now() + self.within).await
     }
 
+    async fn tcp_for_login(&self, until: Instant) -> Result<TcpStream, ConnectionError> {
+        if let Some(owner) = &self.owner {
+            owner.check(&self.endpoint, until).await?;
+        }
+        self.place.connect(until).await
+    }
+
     /// Opens a connection, with TLS if that is set, and sends no command on it.
     pub(crate) async fn open_raw(&self) -> Result<RawConnection, ConnectionError> {
         let until = Instant::now() + self.within;
-        let stream = self.place.connect(until).await?;
+        let stream = self.tcp_for_login(until).await?;
         Ok(RawConnection {
             port: stream.local_addr().map_or(0, |address| address.port()),
             received: Vec::new(),
@@ -225,7 +238,7 @@ impl Connector {
 
     async fn logged_in(&self) -> Result<Connection, ConnectionError> {
         let until = Instant::now() + self.within;
-        let stream = self.place.connect(until).await?;
+        let stream = self.tcp_for_login(until).await?;
         let wire = self.secured(stream, until).await?;
         let mut info = RedisConnectionInfo::default().set_skip_set_lib_name();
         if let Some(username) = &self.login.username {

@@ -18,19 +18,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use redis::Value;
 use serde::Deserialize;
 use tenure_agent::driver::net::{ConnectionError, Denial, host_and_port};
 use tenure_agent::driver::settings::{Tls, TlsSettings, typed};
 use tenure_agent::driver::{
-    Announcement, Barrier, Barriers, DriverFuture, PortSet, Sessions, SettingsError, Unconfirmed,
+    Announcement, Barrier, Barriers, DriverFuture, PortSet, PrimaryId, Sessions, SettingsError,
+    Unconfirmed,
 };
 use tenure_core::Endpoint;
 use tenure_core::store::Acks;
 use tokio::time::{sleep, timeout};
 
-use super::cursors::Cursors;
+use super::scripts::Scripts;
 use crate::commands::{self, PauseStage, Signal};
 use crate::connection::answer::{AnswerError, Replies};
 use crate::connection::resp::{strings, take_frame, take_number};
@@ -76,7 +76,7 @@ pub(crate) fn barriers(table: toml::Table) -> Result<Barriers, SettingsError> {
     let wait_aof = raw.wait_aof;
     let renamed = raw.renamed;
     let shared_user = raw.replication_username;
-    let cursors = Arc::<Mutex<Cursors>>::default();
+    let scripts = Arc::<Scripts>::default();
     Ok(Arc::new(move |primary: &Endpoint| {
         Box::new(Message {
             connector: Connector::at(primary, login.clone(), tls.clone(), CONNECT_WITHIN)
@@ -88,7 +88,7 @@ pub(crate) fn barriers(table: toml::Table) -> Result<Barriers, SettingsError> {
             acknowledgers: Acknowledgers::new(shared_user.clone()),
             ports: None,
             expects_pause: false,
-            cursors: cursors.clone(),
+            scripts: scripts.clone(),
         })
     }))
 }
@@ -106,7 +106,7 @@ struct Message {
     ports: Option<PortSet>,
     expects_pause: bool,
     /// Those of all primaries of the proxy.
-    cursors: Arc<Mutex<Cursors>>,
+    scripts: Arc<Scripts>,
 }
 
 struct Warm {
@@ -150,6 +150,12 @@ impl Barrier for Message {
         })
     }
 
+    /// The id of a run is random, and in hexadecimal.
+    fn primary(&self) -> PrimaryId {
+        let digits = self.bound_to.as_ref().and_then(|data| data.run.get(..16));
+        PrimaryId(digits.map_or(0, |digits| u64::from_str_radix(digits, 16).unwrap_or(0)))
+    }
+
     fn pause_announced(&mut self) -> DriverFuture<'_, Box<dyn Announcement>> {
         Box::pin(async {
             loop {
@@ -177,8 +183,8 @@ impl Barrier for Message {
     }
 
     fn sessions(&self) -> Sessions {
-        let cursors = self.cursors.clone();
-        Box::new(move || super::session::new(cursors.clone()))
+        let scripts = self.scripts.clone();
+        Box::new(move || super::session::new(scripts.clone()))
     }
 }
 

@@ -3,6 +3,8 @@
 pub(crate) mod barrier;
 mod cursors;
 mod request;
+mod scripts;
 mod session;
+mod stateless;
 #[cfg(test)]
 mod tests;

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use tenure_agent::driver::Leftover;
 
+use super::stateless::is_stateless;
 use crate::connection::resp::{encode, strings};
 
-/// Longer than any name below.
-const NAME_BYTES_MAX: usize = 16;
+/// Longer than the name of any command that the proxy knows.
+const NAME_BYTES_MAX: usize = 24;
 /// Redis would take a timeout that it rounds to 0 for an endless one.
 const TIMEOUT_MIN: Duration = Duration::from_millis(10);
 /// Pushes although Redis's memory is full. Redis checks its memory only before the first write of a
@@ -28,6 +29,7 @@ pub(super) enum Kind {
     Script(usize),
     /// Names a script that the client may have sent earlier.
     ScriptByHash,
+    FlushScripts,
     /// Names a script that is part of the data.
     Function,
     Multi,
@@ -39,7 +41,9 @@ pub(super) enum Kind {
     /// With the command that subscribes to channels of this kind.
     Subscribe(&'static str),
     Unsubscribe(&'static str),
-    /// Ties the connection to its instance, if it succeeds.
+    /// May tie the connection to its instance, if it succeeds.
+    Unknown,
+    /// Does so, and may bring replies that answer no request.
     Binding,
     /// Ends the rule that each request has one reply.
     Irregular,
@@ -53,7 +57,7 @@ pub(super) fn classify(request: &[u8]) -> Kind {
     };
     match upper_case(name, &mut first) {
         b"BLPOP" | b"BRPOP" | b"BLMOVE" | b"BRPOPLPUSH" | b"BZPOPMIN" | b"BZPOPMAX" | b"BLMPOP"
-        | b"BZMPOP" => Kind::Blocking,
+        | b"BZMPOP" | b"BLMOVEM" | b"BZMOVE" => Kind::Blocking,
         b"XREAD" | b"XREADGROUP" if words.any(|word| word.eq_ignore_ascii_case(b"BLOCK")) => {
             Kind::Blocking
         }
@@ -64,6 +68,7 @@ pub(super) fn classify(request: &[u8]) -> Kind {
         b"FCALL" | b"FCALL_RO" => Kind::Function,
         b"SCRIPT" => match upper_case(words.next().unwrap_or_default(), &mut second) {
             b"LOAD" => Kind::Script(2),
+            b"FLUSH" => Kind::FlushScripts,
             b"DEBUG" => Kind::Irregular,
             _ => Kind::Plain,
         },
@@ -71,7 +76,8 @@ pub(super) fn classify(request: &[u8]) -> Kind {
         b"WATCH" => Kind::Watch,
         b"UNWATCH" => Kind::Unwatch,
         b"EXEC" | b"DISCARD" => Kind::EndOfTransaction,
-        b"SCAN" | b"HSCAN" | b"SSCAN" | b"ZSCAN" => Kind::Scan,
+        b"SCAN" | b"HSCAN" | b"SSCAN" | b"ZSCAN" | b"PHSCAN" => Kind::Scan,
+        b"BLESS" if cursor_of(request).is_some() => Kind::Scan,
         b"SUBSCRIBE" => Kind::Subscribe("SUBSCRIBE"),
         b"PSUBSCRIBE" => Kind::Subscribe("PSUBSCRIBE"),
         b"SSUBSCRIBE" => Kind::Subscribe("SSUBSCRIBE"),
@@ -87,7 +93,8 @@ pub(super) fn classify(request: &[u8]) -> Kind {
         // On another connection, `WAIT` would not cover the earlier writes.
         b"WAIT" | b"WAITAOF" | b"QUIT" | b"RESET" | b"MONITOR" | b"SYNC" | b"PSYNC"
         | b"REPLCONF" => Kind::Irregular,
-        _ => Kind::Plain,
+        name if is_stateless(name) => Kind::Plain,
+        _ => Kind::Unknown,
     }
 }
 
@@ -118,6 +125,8 @@ pub(super) fn after_waiting(request: &[u8], waited: Duration) -> Option<Vec<u8>>
                 .position(|word| word.eq_ignore_ascii_case(b"BLOCK"))?
         }
         b"BLMPOP" | b"BZMPOP" => 1,
+        b"BZMOVE" => 4,
+        b"BLMOVEM" => 5,
         _ => words.len() - 1,
     };
     let given: f64 = str::from_utf8(words.get(at)?).ok()?.parse().ok()?;
@@ -148,24 +157,16 @@ pub(super) fn asks_for_invalidations(request: &[u8]) -> bool {
     }
 }
 
-/// The arguments of `SCAN` or one of its relatives.
-pub(super) struct Scan<'a> {
-    /// None for `SCAN` itself.
-    pub(super) key: Option<&'a [u8]>,
-    pub(super) cursor: &'a [u8],
-}
-
-impl<'a> Scan<'a> {
-    /// None for another command, or if these bytes end before the cursor does.
-    pub(super) fn of(request: &'a [u8]) -> Option<Self> {
-        let (mut words, mut buffer) = (strings(request), [0; NAME_BYTES_MAX]);
-        let key = match upper_case(words.next()?, &mut buffer) {
-            b"SCAN" => None,
-            b"HSCAN" | b"SSCAN" | b"ZSCAN" => Some(words.next()?),
-            _ => return None,
-        };
-        let cursor = words.next()?;
-        Some(Self { key, cursor })
+/// The cursor of `SCAN` or one of its relatives. None for another command, or if these bytes end
+/// before the cursor does.
+pub(super) fn cursor_of(request: &[u8]) -> Option<&[u8]> {
+    let (mut words, mut buffer) = (strings(request), [0; NAME_BYTES_MAX]);
+    match upper_case(words.next()?, &mut buffer) {
+        b"SCAN" => words.next(),
+        b"HSCAN" | b"SSCAN" | b"ZSCAN" => words.nth(1),
+        b"PHSCAN" => words.nth(2),
+        b"BLESS" if words.next()?.eq_ignore_ascii_case(b"SCAN") => words.next(),
+        _ => None,
     }
 }
 

@@ -9,7 +9,6 @@ use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use tenure_agent::driver::{
     Caching, DriverFuture, Forward, Interruption, Leftover, Opaque, PrimaryId, PutBackError,
     Session, SessionActivity,
@@ -18,8 +17,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use super::cursors::{ConnectionCursors, Cursors};
+use super::cursors::{self, Marker};
 use super::request::{self, Kind};
+use super::scripts::Scripts;
 use crate::connection::resp::{Scanner, encode, strings, take_frame};
 
 /// This much of a request or a reply shows what kind it is.
@@ -30,11 +30,11 @@ const LOG_BYTES_MAX: usize = 256 << 10;
 const IDLE_BYTES: usize = 1 << 10;
 const UNANSWERED_MAX: usize = 16_384;
 const SETTINGS_MAX: usize = 16;
-const SCRIPTS_MAX: usize = 64;
-/// The most bytes of scripts, and the most of settings and channels.
+/// The most bytes of settings and channels.
 const KEPT_BYTES_MAX: usize = 512 << 10;
 /// The reply to a blocked request when Redis becomes a replica.
 const UNBLOCKED: &[u8] = b"-UNBLOCKED force unblock";
+const UNCOMPILED: &[u8] = b"-ERR Error compiling";
 /// The reply to a blocked request whose time is over.
 const TIMED_OUT: &[u8] = b"*-1\r\n";
 /// How Redis says that it has not run a command, because it takes no writes.
@@ -46,10 +46,10 @@ const REFUSALS: [&[u8]; 5] = [
     b"-EXECABORT Transaction discarded because of: NOREPLICAS",
 ];
 
-/// `cursors` are those of all clients of the proxy.
-pub(super) fn new(cursors: Arc<Mutex<Cursors>>) -> Box<dyn Session> {
+/// `scripts` are those of all clients of the proxy.
+pub(super) fn new(scripts: Arc<Scripts>) -> Box<dyn Session> {
     let mut conversation = Conversation::default();
-    conversation.state.cursors = ConnectionCursors::new(cursors);
+    conversation.state.scripts = scripts;
     Box::new(RedisSession {
         followed: Some(conversation),
         opaque: Opaque::default(),
@@ -77,6 +77,8 @@ struct Conversation {
     replies: Scanner,
     /// The head of the reply that has not ended.
     head: Vec<u8>,
+    /// For that reply, if it is a scan's.
+    marker: Marker,
     has_asked_for_invalidations: bool,
     state: ConnectionState,
 }
@@ -108,9 +110,10 @@ enum Transaction {
 #[derive(Default)]
 struct ConnectionState {
     settings: Vec<Vec<u8>>,
-    /// Some libraries send a script's text once on each connection, and from then on only its hash.
-    scripts: Vec<Vec<u8>>,
-    lacks_scripts: bool,
+    scripts: Arc<Scripts>,
+    /// Whether it may have a state that the proxy cannot bring back.
+    is_bound: bool,
+    /// A subscriber would miss messages while it moves, and looks for those only after a reset.
     subscriptions: BTreeSet<(&'static str, Vec<u8>)>,
     /// Roughly the size of `settings` and `subscriptions`.
     bytes: usize,
@@ -118,13 +121,13 @@ struct ConnectionState {
     confirmations_due: usize,
     /// The type byte of messages. In RESP 3, an array that looks like one is an ordinary reply.
     message_type: u8,
-    cursors: ConnectionCursors,
+    primary: PrimaryId,
 }
 
 impl Session for RedisSession {
     fn attach(&mut self, primary: PrimaryId) {
         if let Some(followed) = &mut self.followed {
-            followed.state.cursors.primary = primary;
+            followed.state.primary = primary;
         }
     }
 
@@ -143,10 +146,20 @@ impl Session for RedisSession {
         self.opaque.forward(requests, how)
     }
 
-    fn deliver(&mut self, replies: &[u8]) {
-        self.followed
-            .take_if(|conversation| conversation.deliver(replies).is_none());
+    fn deliver(&mut self, replies: &[u8]) -> Option<Vec<u8>> {
         self.opaque.deliver(replies);
+        let (mut rest, mut changed) = (replies, None);
+        self.followed.take_if(|conversation| {
+            conversation
+                .deliver(replies, &mut rest, &mut changed)
+                .is_none()
+        });
+        changed.map(|changed: Vec<u8>| [&changed, rest].concat())
+    }
+
+    fn is_subscribed(&self) -> bool {
+        let followed = self.followed.as_ref();
+        followed.is_some_and(|followed| !followed.state.subscriptions.is_empty())
     }
 
     fn activity(&self) -> SessionActivity {
@@ -195,7 +208,7 @@ impl Session for RedisSession {
         Some(requests)
     }
 
-    fn restore<'a>(&'a self, instance: &'a mut TcpStream) -> DriverFuture<'a, io::Result<Vec<u8>>> {
+    fn restore<'a>(&'a self, instance: &'a mut TcpStream) -> DriverFuture<'a, io::Result<()>> {
         Box::pin(async move {
             let followed = self.followed.as_ref().ok_or(io::ErrorKind::Unsupported)?;
             followed.state.restore(instance).await
@@ -329,7 +342,7 @@ impl Conversation {
             self.partial.length += kept;
             self.partial.is_cut_short |= kept < part.len();
             let so_far = &self.log[self.log.len() - self.partial.length..];
-            self.state.cursors.spoil_if_stale(so_far, &mut part[..kept]);
+            cursors::spoil_if_stale(self.state.primary, so_far, &mut part[..kept]);
             if self.requests.is_between_frames() {
                 self.note_request()?;
             }
@@ -360,7 +373,9 @@ impl Conversation {
             | Kind::Script(_)
             | Kind::ScriptByHash
             | Kind::Function
+            | Kind::FlushScripts
             | Kind::Scan
+            | Kind::Unknown
             | Kind::Binding => {}
         }
         self.unanswered.push_back(Unanswered {
@@ -372,10 +387,25 @@ impl Conversation {
         (self.unanswered.len() <= UNANSWERED_MAX).then_some(())
     }
 
-    fn deliver(&mut self, mut replies: &[u8]) -> Option<()> {
+    /// Reads `rest`, which is the end of `replies`. From the first reply to a scan on, `changed` is
+    /// what the client gets in place of all that was read.
+    fn deliver(
+        &mut self,
+        replies: &[u8],
+        rest: &mut &[u8],
+        changed: &mut Option<Vec<u8>>,
+    ) -> Option<()> {
         let mut answered = 0;
-        while !replies.is_empty() {
-            let part = replies.split_off(..self.replies.advance(replies).ok()?)?;
+        while !rest.is_empty() {
+            let read = &replies[..replies.len() - rest.len()];
+            let part = rest.split_off(..self.replies.advance(rest).ok()?)?;
+            let next = self.unanswered.front();
+            if next.is_some_and(|request| request.kind == Kind::Scan) {
+                let output = changed.get_or_insert_with(|| read.to_vec());
+                self.marker.pass(self.state.primary, part, output);
+            } else if let Some(output) = changed {
+                output.extend_from_slice(part);
+            }
             self.head
                 .extend_from_slice(&part[..part.len().min(HEAD_BYTES - self.head.len())]);
             if !self.replies.is_between_frames() {
@@ -392,6 +422,7 @@ impl Conversation {
                 answered += logged.length;
             }
             self.head.clear();
+            self.marker = Marker::default();
         }
         self.log.drain(..answered);
         if self.log.is_empty() {
@@ -409,13 +440,8 @@ impl Conversation {
             .unanswered
             .front()
             .map_or(self.transaction, |request| request.transaction);
-        let is_bound = match cause {
-            Interruption::Switchover => {
-                self.state.cursors.is_scanning() || self.state.awaits_messages()
-            }
-            Interruption::Refusal => !self.state.subscriptions.is_empty(),
-        };
-        if is_bound
+        if self.state.is_bound
+            || !self.state.subscriptions.is_empty()
             || transaction != Transaction::None
             || self.is_within_reply()
             || self.partial.is_cut_short
@@ -442,16 +468,6 @@ impl Conversation {
 }
 
 impl ConnectionState {
-    /// A subscriber can miss messages while it moves. One that names its channels often waits for
-    /// one certain message, such as a job's result, and looks for a missed one only after a reset.
-    /// One with patterns is kept, because a reset would make a Celery worker close all its
-    /// connections, including the one on which a job is arriving.
-    fn awaits_messages(&self) -> bool {
-        self.subscriptions
-            .iter()
-            .any(|(family, _)| *family != "PSUBSCRIBE")
-    }
-
     fn is_message(&self, reply: &[u8]) -> bool {
         (!self.subscriptions.is_empty() || self.confirmations_due > 0)
             && reply.first() == Some(&self.message_type)
@@ -465,10 +481,20 @@ impl ConnectionState {
     fn note(&mut self, kind: Kind, request: &[u8], reply: &[u8]) -> Option<()> {
         let channels = || strings(request).skip(1).map(<[u8]>::to_vec);
         match kind {
-            Kind::Script(at) => self.note_script(strings(request).nth(at)),
+            // Redis keeps a script that fails, unless it has refused the client or the text.
+            Kind::Script(at) if !reply.starts_with(b"-NO") && !reply.starts_with(UNCOMPILED) => {
+                strings(request)
+                    .nth(at)
+                    .inspect(|text| self.scripts.note(text));
+            }
+            Kind::ScriptByHash if !reply.starts_with(b"-NO") => {
+                let hash = strings(request).nth(1);
+                self.is_bound |= !hash.is_some_and(|hash| self.scripts.name(hash));
+            }
             _ if is_error(reply) => {}
             Kind::Binding | Kind::Irregular => return None,
-            Kind::ScriptByHash if self.lacks_scripts => return None,
+            Kind::Unknown => self.is_bound = true,
+            Kind::FlushScripts => self.scripts.forget_all(),
             Kind::Select => {
                 self.settings
                     .retain(|setting| request::classify(setting) != Kind::Select);
@@ -478,7 +504,8 @@ impl ConnectionState {
                 self.bytes += request.len();
                 self.settings.push(request.to_vec());
             }
-            Kind::Scan => self.cursors.note(request, reply),
+            // The cursor in the reply to a transaction gets no mark.
+            Kind::Scan => self.is_bound |= reply.starts_with(b"+QUEUED"),
             Kind::Subscribe(family) => {
                 self.message_type = *reply.first()?;
                 self.confirmations_due = channels().count().checked_sub(1)?;
@@ -514,6 +541,7 @@ impl ConnectionState {
             }
             Kind::Plain
             | Kind::Blocking
+            | Kind::Script(_)
             | Kind::ScriptByHash
             | Kind::Function
             | Kind::Multi
@@ -524,51 +552,42 @@ impl ConnectionState {
         (self.settings.len() <= SETTINGS_MAX && self.bytes <= KEPT_BYTES_MAX).then_some(())
     }
 
-    fn note_script(&mut self, text: Option<&[u8]>) {
-        let has_room = self.scripts.len() < SCRIPTS_MAX
-            && self.scripts.iter().map(Vec::len).sum::<usize>() < KEPT_BYTES_MAX;
-        match text {
-            Some(text) if self.scripts.iter().any(|script| script == text) => {}
-            Some(text) if has_room => self.scripts.push(text.to_vec()),
-            Some(_) | None => self.lacks_scripts = true,
+    async fn restore(&self, instance: &mut TcpStream) -> io::Result<()> {
+        if let Some(refusal) = first_refusal(instance, &self.settings).await? {
+            return Err(refusal);
         }
-    }
-
-    async fn restore(&self, instance: &mut TcpStream) -> io::Result<Vec<u8>> {
-        let mut requests = self.settings.clone();
-        requests.extend(
-            self.scripts
-                .iter()
-                .map(|script| encode(&[b"SCRIPT", b"LOAD", script])),
-        );
-        // A user may have the right to `EVAL` alone, and a script may be one that Redis had
-        // refused.
-        let may_fail = self.settings.len()..requests.len();
-        requests.extend(
-            self.subscriptions
-                .iter()
-                .map(|(family, channel)| encode(&[family.as_bytes(), channel])),
-        );
-        instance.write_all(&requests.concat()).await?;
-
-        let (mut received, mut messages, mut answered) = (Vec::new(), Vec::new(), 0);
-        while answered < requests.len() {
-            received.reserve(4_096);
-            if instance.read_buf(&mut received).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
+        let mut loaded_at = self.scripts.loaded_at.lock().await;
+        if *loaded_at != Some(self.primary) {
+            let load = |text: Arc<[u8]>| encode(&[b"SCRIPT", b"LOAD", &text]);
+            let requests = Vec::from_iter(self.scripts.texts().into_iter().map(load));
+            // A user may have the right to `EVAL` alone. The next connection then tries.
+            let refusal = first_refusal(instance, &requests).await?;
+            if refusal.is_none() && !requests.is_empty() {
+                *loaded_at = Some(self.primary);
             }
-            let mut rest = received.as_slice();
-            while let Some(reply) = take_frame(&mut rest) {
-                if self.is_message(reply) {
-                    messages.extend_from_slice(reply);
-                } else if is_error(reply) && !may_fail.contains(&answered) {
-                    return Err(error_of(reply));
-                } else {
-                    answered += 1;
-                }
-            }
-            received.drain(..received.len() - rest.len());
         }
-        Ok([messages, received].concat())
+        Ok(())
     }
+}
+
+/// Sends the requests, and reads all their replies.
+async fn first_refusal(
+    instance: &mut TcpStream,
+    requests: &[Vec<u8>],
+) -> io::Result<Option<io::Error>> {
+    instance.write_all(&requests.concat()).await?;
+    let (mut received, mut refusal, mut answered) = (Vec::new(), None, 0);
+    while answered < requests.len() {
+        received.reserve(4_096);
+        if instance.read_buf(&mut received).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let mut rest = received.as_slice();
+        while let Some(reply) = take_frame(&mut rest) {
+            refusal = refusal.or_else(|| is_error(reply).then(|| error_of(reply)));
+            answered += 1;
+        }
+        received.drain(..received.len() - rest.len());
+    }
+    Ok(refusal)
 }

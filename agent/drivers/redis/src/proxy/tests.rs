@@ -34,7 +34,7 @@ fn after(sent: &str, delivered: &str, chunk: usize) -> Box<dyn Session> {
     }
     replies(delivered)
         .chunks(chunk)
-        .for_each(|bytes| session.deliver(bytes));
+        .for_each(|bytes| drop(session.deliver(bytes)));
     session
 }
 
@@ -66,18 +66,21 @@ fn only_what_has_had_no_effect_is_repeated() {
         ("watch a; exec", "+OK/-ERR EXEC without MULTI/", "", Switchover, None),
         ("watch a; multi; exec", "+OK/+OK/*0/", "", Switchover, Some("")),
         ("multi; select 1; exec", "+OK/+QUEUED/*1/+OK/", "", Switchover, None),
-        ("scan 0", "*2/$1/7/*0/", "", Switchover, None),
-        ("scan 0", "*2/$1/0/*0/", "", Switchover, Some("")),
-        ("scan 0; hscan a 0", "*2/$1/7/*0/*2/$1/0/*0/", "", Switchover, None),
-        ("sscan a 0; sscan b 0; sscan b 7", "*2/$1/7/*0/*2/$1/7/*0/*2/$1/0/*0/", "", Switchover, None),
-        ("scan 0; zscan a 0; scan 7", "*2/$1/7/*0/*2/$1/0/*0/*2/$1/0/*0/", "", Switchover, Some("")),
+        ("scan 0", "*2/$1/7/*0/", "", Switchover, Some("")),
+        ("himport prepare a b", "+OK/", "", Switchover, None),
+        ("later.command; incr a", "+OK/", "-RO/", Refusal, None),
+        ("misspelt", "-ERR unknown command/", "", Switchover, Some("")),
+        ("json.get a; hpexpiretime a", "_/:1/", "", Switchover, Some("")),
+        ("bzmove a b min 0 count 2", "", "*-1/", Switchover, Some("bzmove a b min 0 count 2")),
+        ("evalsha abc 0", ":1/", "", Switchover, None),
+        ("evalsha abc 0", "-NOSCRIPT/", "", Switchover, Some("")),
         ("multi; scan 0; exec; scan 0", "+OK/+QUEUED/*1/*2/$1/7/*0/*2/$1/0/*0/", "", Switchover, None),
         ("client tracking on", "+OK/", "", Switchover, None),
         ("client unknown", "-ERR/", "", Switchover, Some("")),
         ("subscribe a b", SUBSCRIBED, "", Switchover, None),
         ("subscribe a", &format!("{SUBSCRIBED}*3/$7/message/$1/a/$0//"), "", Switchover, None),
         ("subscribe a; unsubscribe", &format!("{SUBSCRIBED}*3/$11/unsubscribe/$1/a/:0/"), "", Switchover, Some("")),
-        ("psubscribe a", "*3/$10/psubscribe/$1/a/:1/*4/$8/pmessage/$1/a/$1/a/$0//", "", Switchover, Some("")),
+        ("psubscribe a", "*3/$10/psubscribe/$1/a/:1/*4/$8/pmessage/$1/a/$1/a/$0//", "", Switchover, None),
         ("eval call(ARGV[1])call('incr') 0 publish", "", "-RO/", Refusal, None),
         ("script load harmless; evalsha another 0", "$1/a/", "-RO/", Refusal, None),
         ("fcall f 0", "", "-RO/", Refusal, None),
@@ -106,6 +109,10 @@ fn only_what_has_had_no_effect_is_repeated() {
 async fn a_blocked_request_keeps_its_deadline() {
     for (sent, repeated) in [
         ("blmove a b left right 405", "blmove a b left right 5.000"),
+        (
+            "blmovem a b left right 405 count 2",
+            "blmovem a b left right 5.000 count 2",
+        ),
         ("blmpop 2 1 q left", "blmpop 0.010 1 q left"),
         (
             "xread block 401000 streams s 7",
@@ -120,40 +127,65 @@ async fn a_blocked_request_keeps_its_deadline() {
 }
 
 #[test]
-fn a_cursor_of_a_former_primary_is_spoiled_on_every_connection() {
-    for chunk in [1, 2, 7, 1_000] {
-        let cursors = Arc::default();
-        // Each exchange has a connection of its own, as in a pool.
-        let exchange = |primary, sent: &str, delivered: &str| {
-            let (mut session, mut sent) = (session::new(Arc::clone(&cursors)), requests(sent));
+fn a_cursor_names_its_primary_to_every_proxy() {
+    // 17 with the mark of the primary 1.
+    const CURSOR: &str = "34359738385";
+    let (marked, spoiled) = (format!("*2/$11/{CURSOR}/*0/"), "3435973838x");
+    #[rustfmt::skip]
+    let steps = [
+        // primary, sent, forwarded, replied, delivered
+        (1, "get a; scan 0; get b", "get a; scan 0; get b", "_/*2/$2/17/*0/:1/", &*format!("_/{marked}:1/")),
+        (1, "lrange a 0 1", "lrange a 0 1", "*2/$2/17/$1/a/", "*2/$2/17/$1/a/"),
+        (1, "hscan a C", "hscan a C", "*2/$1/0/*0/", "*2/$1/0/*0/"),
+        (1, "phscan a b 0; bless scan 0", "phscan a b 0; bless scan 0", "*2/$2/17/*0/*2/$2/17/*0/", &marked.repeat(2)),
+        (2, "scan C count 5; get C", "scan S count 5; get C", "-ERR/_/", "-ERR/_/"),
+        (2, "ZSCAN C C; phscan a b C", "ZSCAN C S; phscan a b S", "", ""),
+        // It may be from a script, or from a client that has asked Redis itself.
+        (2, "scan 17", "scan 17", "", ""),
+    ];
+    let with_cursors = |text: &str| {
+        text.replace(" C", &format!(" {CURSOR}"))
+            .replace(" S", &format!(" {spoiled}"))
+    };
+    for (primary, sent, forwarded, replied, delivered) in steps {
+        for chunk in [1, 2, 7, 1_000] {
+            let (mut session, mut bytes) =
+                (session::new(Arc::default()), requests(&with_cursors(sent)));
             session.attach(PrimaryId(primary));
-            for part in sent.chunks_mut(chunk) {
+            for part in bytes.chunks_mut(chunk) {
                 session.forward(part, Forward::All);
             }
-            session.deliver(&replies(delivered));
-            sent
-        };
-        #[rustfmt::skip]
-        let steps = [
-            // primary, sent, forwarded, delivered
-            (1, "scan 0; scan 0", "scan 0; scan 0", "*2/$2/17/*0/*2/$2/17/*0/"),
-            (1, "scan 17; hscan a 0", "scan 17; hscan a 0", "*2/$2/25/*0/*2/$1/3/*0/"),
-            (1, "scan 25", "scan 25", "*2/$2/31/*0/"),
-            // The second scan is still at 17. Its error ends it.
-            (2, "get a; scan 17 count 5", "get a; scan 1x count 5", "_/-ERR invalid cursor/"),
-            (2, "scan 17", "scan 17", ""),
-            (2, "HSCAN a 3; hscan b 3", "HSCAN a x; hscan b 3", ""),
-            // The first is no longer open, and the second may be from another proxy.
-            (2, "scan 25; scan 99", "scan 25; scan 99", ""),
-            (2, "scan 0", "scan 0", "*2/$2/31/*0/"),
-            (2, "scan 31", "scan 31", "*2/$1/0/*0/"),
-            (2, "scan 31", "scan 3x", ""),
-        ];
-        for (primary, sent, forwarded, delivered) in steps {
-            let found = exchange(primary, sent, delivered);
-            assert_eq!(found, requests(forwarded), "{sent}, in chunks of {chunk}");
+            assert_eq!(
+                bytes,
+                requests(&with_cursors(forwarded)),
+                "{sent}, in chunks of {chunk}"
+            );
+            let deliver = |part: &[u8]| session.deliver(part).unwrap_or(part.to_vec());
+            let found = Vec::from_iter(replies(replied).chunks(chunk).flat_map(deliver));
+            assert_eq!(found, replies(delivered), "{sent}, in chunks of {chunk}");
         }
     }
+}
+
+#[test]
+fn a_script_of_one_connection_keeps_the_others() {
+    // The SHA-1 of "abc".
+    const HASH: &str = "A9993E364706816ABA3E25717850C26C9CD0D89D";
+    let scripts = Arc::default();
+    let is_kept = |sent: &str| {
+        let mut session = session::new(Arc::clone(&scripts));
+        session.forward(&mut requests(sent), Forward::All);
+        session.deliver(&replies(":1/"));
+        session.rewind(&[], Switchover).is_some()
+    };
+    let call = format!("evalsha {HASH} 0");
+    assert!(!is_kept(&call));
+    assert!(is_kept("script load abc") && is_kept(&call));
+    for number in 0..1_000 {
+        assert!(is_kept(&format!("eval {number} 0")));
+    }
+    assert!(is_kept(&call));
+    assert!(is_kept("script flush") && !is_kept(&call));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //!
 //! Redis does not say who has written. So the agent samples the latest command of each connection.
 //! For connections that are too short for that, it compares Redis's counts of commands with what
-//! Tenure itself has sent.
+//! Tenure itself has sent, and while the proxies have clients too, it has `short_connections.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,6 +13,7 @@ use redis::Value;
 use tenure_agent::driver::PortSet;
 use tenure_agent::driver::health::Every;
 
+use super::short_connections::{Sample, ShortConnections};
 use crate::commands::{self, BARRIER_NAME};
 use crate::connection::answer::text;
 use crate::connection::connections::Connections;
@@ -69,6 +70,8 @@ struct Counts {
     messages: u64,
     /// Each has one write and one wait.
     test_writes: u64,
+    /// How many connections it has accepted.
+    connections: u64,
 }
 
 /// What the samples of one process have shown.
@@ -85,6 +88,7 @@ pub(crate) struct Bypass {
     hosts: BTreeSet<String>,
     /// In how many intervals in a row applications have written while no proxy had a client.
     unexplained: u32,
+    short: ShortConnections,
 }
 
 impl Bypass {
@@ -95,7 +99,9 @@ impl Bypass {
         test_writes: u64,
     ) -> Option<()> {
         self.listing.is_due(CLIENTS_EVERY).then_some(())?;
-        let query = commands::info("commandstats").and(commands::list_clients());
+        let query = commands::info("commandstats")
+            .and(commands::list_clients())
+            .and(commands::info("stats"));
         let answers = connections.query(&query).await.ok()?;
         let stats = answers.text(0).ok()?;
         let calls = BTreeMap::from_iter(stats.lines().filter_map(calls_in));
@@ -109,8 +115,12 @@ impl Bypass {
             waits: of("wait") + of("waitaof"),
             messages: of("publish"),
             test_writes,
+            connections: connections_in(&answers.text(2).ok()?)?,
         };
-        self.note(counts, &clients(&answers.text(1).ok()?));
+        let sample = self.short.take_sample();
+        if let Some(accepted) = self.note(counts, &clients(&answers.text(1).ok()?), sample) {
+            self.short.sample_if_due(&connections.connector, accepted);
+        }
         Some(())
     }
 
@@ -147,7 +157,8 @@ impl Bypass {
         Some(())
     }
 
-    fn note(&mut self, now: Counts, clients: &[Client]) {
+    /// Returns the number of new connections, if applications have written without `WAIT`.
+    fn note(&mut self, now: Counts, clients: &[Client], sample: Option<Sample>) -> Option<u64> {
         let before = self.counts.replace(now).unwrap_or(now);
         let grown = |count: fn(&Counts) -> u64| count(&now).saturating_sub(count(&before));
         let own = grown(|counts| counts.test_writes);
@@ -160,17 +171,30 @@ impl Bypass {
                 .iter()
                 .filter_map(|client| Some((client, ProxyName::parse(&client.name)?))),
         );
-        let is_proxied = |client: &Client| {
+        let is_proxied = |host: &str, port: u16| {
             proxies.iter().any(|(barrier, name)| {
-                barrier.host == client.host
-                    && (barrier.port != name.own_port || name.ports.may_contain(client.port))
+                barrier.host == host
+                    && (barrier.port != name.own_port || name.ports.may_contain(port))
             })
         };
+        let accepted = grown(|counts| counts.connections);
+        let direct = sample.map(|sample| {
+            let writers = sample
+                .iter()
+                .filter(|(_, commands)| self.writes_without_wait(commands));
+            let writers = writers.map(|(client, _)| (client.ip().to_string(), client.port()));
+            let direct = writers.filter(|(host, port)| !have_waited && !is_proxied(host, *port));
+            direct.map(|(host, _)| host).collect()
+        });
+        self.short.note(accepted, direct);
         let known = std::mem::take(&mut self.writers);
         self.hosts.clear();
         for client in clients {
             let is_active = client.age_s >= SHOWN_AFTER_S && client.idle_s < QUIET_AFTER_S;
-            if !is_active || client.name.starts_with("tenure-") || is_proxied(client) {
+            if !is_active
+                || client.name.starts_with("tenure-")
+                || is_proxied(&client.host, client.port)
+            {
                 continue;
             }
             // The sample may fall between a write and its `WAIT`.
@@ -192,11 +216,20 @@ impl Bypass {
         } else {
             0
         };
+        (have_written && !have_waited).then_some(accepted)
+    }
+
+    fn writes_without_wait(&self, commands: &BTreeSet<String>) -> bool {
+        let writes = |command: &String| {
+            self.is_write.get(command) == Some(&true) || MAY_WRITE.contains(&command.as_str())
+        };
+        commands.iter().any(writes) && !commands.iter().any(|command| command.starts_with("wait"))
     }
 
     /// The warning about applications whose writes are not covered.
     pub(crate) fn warning(&self) -> Option<String> {
-        let place = match Vec::from_iter(self.hosts.iter().take(3).map(String::as_str)).as_slice() {
+        let hosts = BTreeSet::from_iter(self.hosts.iter().chain(self.short.hosts()));
+        let place = match Vec::from_iter(hosts.into_iter().take(3).map(String::as_str)).as_slice() {
             [] if self.unexplained < 2 => return None,
             [] => String::new(),
             hosts => format!(" at {}", hosts.join(", ")),
@@ -206,6 +239,15 @@ impl Bypass {
              failover can lose their last writes. Connect them to the durable proxy, whose address `tenure adopt` prints"
         ))
     }
+}
+
+fn connections_in(stats: &str) -> Option<u64> {
+    let mut lines = stats.lines();
+    lines.find_map(|line| {
+        line.strip_prefix("total_connections_received:")?
+            .parse()
+            .ok()
+    })
 }
 
 /// Reads a line of `INFO commandstats`.
@@ -232,8 +274,9 @@ mod tests {
                 waits: test_writes + messages + waits * round,
                 messages,
                 test_writes,
+                connections: 0,
             };
-            bypass.note(counts, &clients(list));
+            bypass.note(counts, &clients(list), None);
         }
         Some(bypass.warning()?.split(" write").next()?.to_owned())
     }

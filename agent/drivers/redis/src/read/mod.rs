@@ -8,6 +8,7 @@ pub(crate) mod checks;
 pub(crate) mod config_file;
 mod exit;
 mod replicas;
+mod short_connections;
 pub(crate) mod status;
 #[cfg(test)]
 mod tests;

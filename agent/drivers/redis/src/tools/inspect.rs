@@ -11,7 +11,7 @@ use tenure_core::{Endpoint, Mode, Position};
 use crate::commands::{self, RIGHTS_TRIED};
 use crate::connection::{Connector, answer::Replies};
 use crate::facts::account::PREFIX;
-use crate::facts::info::{MemoryUse, Process, Upstream, databases};
+use crate::facts::info::{MemoryUse, Process, Replication, Upstream, databases};
 use crate::memory::report::MEMORY_FULL;
 use crate::read::checks::missing_right;
 
@@ -84,13 +84,9 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
             .zip(text(5))
             .map(|(sync, save)| power_cut(&info, &sync, &save)),
         version: Some(process.version),
-        data: (replication
-            .as_ref()
-            .filter(|_| !databases(&info).is_empty()))
-        .map_or(Position::Unknown, |replication| {
-            replication.track.position()
-        }),
+        data: position_of(&info, replication.as_ref()),
         follows,
+        needs_durable_proxy: true,
         rival: has_rival.then_some("Sentinel monitors it. Follow docs/guides/sentinel.md"),
         replicas: attached
             .map(|replica| format!("{}:{}", replica.host, replica.port))
@@ -107,6 +103,13 @@ fn of_rights(answers: &Replies, user: &str, release: (u32, u32)) -> Option<Inspe
     let error = answers.get(RIGHTS_TRIED).err()?;
     let grants = error.has_code(&["NOPERM"]).then(|| grants(user, release));
     Some(without_rights(error, grants))
+}
+
+fn position_of(info: &str, replication: Option<&Replication>) -> Position {
+    let with_data = replication.filter(|_| !databases(info).is_empty());
+    with_data.map_or(Position::Unknown, |replication| {
+        replication.track.position()
+    })
 }
 
 /// The mode to which `min-replicas-to-write`, `min-replicas-max-lag` and the eviction policy

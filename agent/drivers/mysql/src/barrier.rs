@@ -1,0 +1,225 @@
+//! The barrier of the durable proxy for MariaDB: a look at two of the primary's counters.
+//!
+//! `KILL QUERY` ends a commit's wait for the replicas, also for the other clients of its group, and
+//! so does a shutdown. They are all told OK, but the server first counts them in `no_tx`. So while
+//! that count stays the same, every confirmed commit is on a replica. After a change, the barrier
+//! waits for `yes_tx` to grow. Commits wait in the order of the log, so a later acknowledgement
+//! covers the earlier ones. The agent's test writes see to it that one comes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_agent::driver::net::ConnectionError;
+use tenure_agent::driver::{
+    Barrier, BarrierSettings, Barriers, DriverFuture, SettingsError, Unconfirmed,
+};
+use tenure_core::Endpoint;
+use tokio::time::{Instant, sleep};
+
+use crate::connection::{Connection, Connector};
+use crate::facts::accounts::PROXY;
+use crate::facts::row::{ResultSets, Row};
+use crate::sql::{self, Query};
+
+const WITHIN: Duration = Duration::from_secs(1);
+const LOOK_EVERY: Duration = Duration::from_millis(5);
+const NO_BINLOG: u16 = 1381;
+
+pub(crate) fn barriers(table: toml::Table) -> Result<Barriers, SettingsError> {
+    let (login, tls) = BarrierSettings::read(table, PROXY)?;
+    Ok(Arc::new(move |primary: &Endpoint| {
+        Box::new(Counters {
+            connector: Connector::at(primary, login.clone(), tls.clone(), WITHIN),
+            connection: None,
+            started: None,
+            proof: Proof::default(),
+        })
+    }))
+}
+
+/// How many waits have ended without an acknowledgement, and how many with one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Counts {
+    released: u64,
+    acknowledged: u64,
+}
+
+impl Counts {
+    fn of(answers: &ResultSets) -> Option<Self> {
+        let count = |ending: &str| {
+            let mut rows = answers.iter().flatten();
+            let row = rows.find(|row| row.text("variable_name").ends_with(ending))?;
+            row.number("value")
+        };
+        Some(Self {
+            released: count("_no_tx")?,
+            acknowledged: count("_yes_tx")?,
+        })
+    }
+}
+
+/// Which of the released commits are known to be on a replica.
+#[derive(Debug, Default)]
+struct Proof {
+    /// The count of them all. None before the first reading, until which no client has an answer.
+    released: Option<u64>,
+    /// The first reading with the latest other count. `FLUSH STATUS` can also lower that.
+    awaited: Option<Counts>,
+}
+
+impl Proof {
+    /// Whether this reading shows that the replicas have every commit that was confirmed before it.
+    fn holds_at(&mut self, now: Counts) -> bool {
+        let is_same = |awaited: &Counts| {
+            awaited.released == now.released && awaited.acknowledged <= now.acknowledged
+        };
+        let holds = match self.awaited.filter(is_same) {
+            Some(awaited) => awaited.acknowledged < now.acknowledged,
+            None if self.awaited.is_none()
+                && self.released.is_none_or(|proven| proven == now.released) =>
+            {
+                true
+            }
+            None => {
+                self.awaited = Some(now);
+                false
+            }
+        };
+        if holds {
+            self.accept(now);
+        }
+        holds
+    }
+
+    fn accept(&mut self, now: Counts) {
+        (self.released, self.awaited) = (Some(now.released), None);
+    }
+}
+
+struct Counters {
+    connector: Connector,
+    connection: Option<Connection>,
+    /// When the process of the first barrier has started.
+    started: Option<u64>,
+    proof: Proof,
+}
+
+fn unconfirmed(error: &ConnectionError) -> Unconfirmed {
+    match error.is_answer() {
+        true => Unconfirmed::Refused(format!("the primary refuses the proxy's barrier ({error})")),
+        false => Unconfirmed::Silent(format!(
+            "the primary does not answer the proxy's barrier ({error})"
+        )),
+    }
+}
+
+async fn mode_of(connection: &mut Connection) -> Result<Row, Unconfirmed> {
+    let answers = connection.query(&sql::commit_mode(), WITHIN).await;
+    let row = answers.map_err(|why| unconfirmed(&why))?.concat().pop();
+    row.ok_or_else(unreadable)
+}
+
+fn unreadable() -> Unconfirmed {
+    Unconfirmed::Refused("the primary does not show the counters of MariaDB".to_owned())
+}
+
+/// Whether the leader has let the primary take writes alone. A fenced one waits for nobody either.
+async fn writes_alone(connection: &mut Connection) -> Result<bool, Unconfirmed> {
+    let mode = mode_of(connection).await?;
+    Ok(!mode.is_on("waits") && !mode.is_on("read_only"))
+}
+
+impl Counters {
+    async fn open(&mut self) -> Result<Connection, Unconfirmed> {
+        if let Some(connection) = self.connection.take() {
+            return Ok(connection);
+        }
+        let opened = self.connector.open().await;
+        let mut connection = opened.map_err(|why| unconfirmed(&why))?;
+        let started = mode_of(&mut connection).await?.number("started");
+        let started = started.ok_or_else(unreadable)?;
+        match *self.started.get_or_insert(started) == started {
+            true => Ok(connection),
+            false => Err(Unconfirmed::Ended),
+        }
+    }
+
+    /// The inner error leaves the connection usable.
+    async fn look(
+        &mut self,
+        connection: &mut Connection,
+        query: &Query,
+    ) -> Result<Result<(), &'static str>, Unconfirmed> {
+        let (counts, lack) = match connection.query(query, WITHIN).await {
+            Ok(answers) => {
+                let counts = Counts::of(&answers).ok_or_else(unreadable)?;
+                if self.proof.holds_at(counts) {
+                    return Ok(Ok(()));
+                }
+                (
+                    Some(counts),
+                    "a commit's wait was cut short, and no replica has acknowledged a later one",
+                )
+            }
+            Err(ConnectionError::Server {
+                code: NO_BINLOG, ..
+            }) => (
+                None,
+                "the primary has turned its binary log off, so no replica gets its commits",
+            ),
+            Err(why) => return Err(unconfirmed(&why)),
+        };
+        if !writes_alone(connection).await? {
+            return Ok(Err(lack));
+        }
+        counts.inspect(|counts| self.proof.accept(*counts));
+        Ok(Ok(()))
+    }
+}
+
+impl Barrier for Counters {
+    fn confirm<'a>(&'a mut self, _: &'a [Endpoint]) -> DriverFuture<'a, Result<(), Unconfirmed>> {
+        Box::pin(async {
+            let query = sql::together(&[&sql::commit_counts(), &sql::require_binlog()]);
+            let (mut connection, until) = (self.open().await?, Instant::now() + WITHIN);
+            // While this call lasts, the proxy forwards requests, and any commit ends the wait.
+            let mut found = self.look(&mut connection, &query).await?;
+            while found.is_err() && Instant::now() < until {
+                sleep(LOOK_EVERY).await;
+                found = self.look(&mut connection, &query).await?;
+            }
+            self.connection = Some(connection);
+            found.map_err(|why| Unconfirmed::Lagging(why.to_owned()))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_acknowledgement_after_a_release_covers_it() {
+        let mut proof = Proof::default();
+        for (released, acknowledged, holds) in [
+            (3, 10, true),
+            (3, 11, true),
+            // That acknowledgement may have come before the release.
+            (4, 12, false),
+            (4, 12, false),
+            (5, 13, false),
+            (5, 14, true),
+            (5, 14, true),
+            // The counters are reset after a release, and reach the old count again.
+            (6, 14, false),
+            (5, 0, false),
+            (5, 1, true),
+        ] {
+            let now = Counts {
+                released,
+                acknowledged,
+            };
+            assert_eq!(proof.holds_at(now), holds, "{now:?}");
+        }
+    }
+}

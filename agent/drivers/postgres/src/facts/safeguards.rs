@@ -1,0 +1,93 @@
+//! What keeps a server from confirming a commit that no standby has, and what is left without it.
+
+use std::collections::BTreeSet;
+
+use serde::Deserialize;
+use tenure_core::wording;
+
+/// How many names a message has room for.
+const NAMED_MAX: usize = 3;
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Safeguards {
+    pub(crate) is_primary: bool,
+    /// Whether `synchronous_standby_names` is set.
+    pub(crate) commits_wait: bool,
+    pub(crate) config_file: String,
+    /// Whether a new session gets the guard.
+    pub(crate) loads_guard: bool,
+    pub(crate) has_guard_files: bool,
+    /// Whether `config_file` includes the file that loads the guard.
+    pub(crate) has_guard_line: bool,
+    /// Where the operator sets `session_preload_libraries`, which overrides that file.
+    pub(crate) other_preload: Option<String>,
+    pub(crate) has_barrier_account: bool,
+    pub(crate) subscriptions: Vec<Subscription>,
+}
+
+impl Safeguards {
+    /// Why the agent cannot make the server load the guard.
+    pub(crate) fn obstacle(&self, guard_dir: Option<&str>) -> Option<String> {
+        match (guard_dir, &self.other_preload) {
+            (None, _) => Some("the setting `guard` is false".to_owned()),
+            (Some(directory), _) if !self.has_guard_files => {
+                Some(format!("it is not in {directory}"))
+            }
+            (Some(_), Some(place)) => Some(format!("{place} sets session_preload_libraries")),
+            (Some(_), None) => None,
+        }
+    }
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Subscription {
+    pub(crate) id: u32,
+    pub(crate) name: String,
+    /// Its `synchronous_commit`, in lower case.
+    pub(crate) commit: String,
+    /// The value that the agent has replaced.
+    pub(crate) former: Option<String>,
+}
+
+impl Subscription {
+    /// Otherwise it tells its publisher of rows that only the primary has, and never gets them
+    /// again.
+    pub(crate) fn waits(&self) -> bool {
+        ["on", "true", "yes", "1", "remote_apply"].contains(&self.commit.as_str())
+    }
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Sessions {
+    /// Every session from before this time was past its login.
+    pub(crate) covered_until: String,
+    pub(crate) unguarded: Vec<ClientSession>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct ClientSession {
+    pid: u32,
+    user: String,
+    /// None for a Unix socket.
+    address: Option<String>,
+    /// Whether a durable proxy connects from the same address.
+    has_proxy: bool,
+}
+
+impl Sessions {
+    /// Names those that neither the guard nor a durable proxy protects.
+    pub(crate) fn unprotected(&self) -> Option<String> {
+        let all = Vec::from_iter(self.unguarded.iter().filter(|session| !session.has_proxy));
+        let client = |session: &&ClientSession| {
+            let address = session.address.as_deref().unwrap_or("local");
+            format!("{}@{address}", session.user)
+        };
+        let clients = BTreeSet::from_iter(all.iter().map(client));
+        Some(format!(
+            "{} of {}, such as pid {}",
+            wording::counted(all.len(), "session"),
+            wording::listed(&Vec::from_iter(clients.into_iter().take(NAMED_MAX))),
+            all.first()?.pid
+        ))
+    }
+}
