@@ -39,6 +39,22 @@ lack_setting() {
     on 1 "mv /root/slots.conf $file && systemctl reload $unit"
 }
 
+loads_guard() { query "$1" 'SHOW session_preload_libraries' | grep tenure_guard; }
+
+# The older package is this one without the guard's files. Only a missing library could refuse a login.
+guard_comes_and_goes() {
+    local n=3 without
+    await loads_guard 1
+    await loads_guard $n
+    on $n 'dpkg-deb -R tenure_*.deb older && rm -r older/usr/lib/tenure && sed -i "s/^Version:.*/Version: 0.3.0-1/" older/DEBIAN/control &&
+        dpkg-deb -Znone -b older older.deb && dpkg -i older.deb'
+    without=$(query $n "SELECT 'a login with [' || current_setting('session_preload_libraries') || ']'")
+    on $n 'dpkg -i tenure_*.deb && rm -r older older.deb'
+    await loads_guard $n
+    await is_settled
+    report 'the commit guard' "$without after a downgrade, and the guard after the upgrade" '^a login with \[\] '
+}
+
 switch_over() {
     local old
     old=$(primary)
