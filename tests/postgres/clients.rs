@@ -251,6 +251,38 @@ async fn without_the_guard_a_proxy_becomes_durable_by_itself() {
     protects_its_clients(deployment, listen).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
+async fn a_proxy_serves_while_its_borrowed_login_is_denied() {
+    let (mut deployment, listen) = (Deployment::of(Plan::with(WITHOUT_GUARD)).await, free());
+    deployment
+        .launch_agent(APP, &proxy(listen, SERVICE, "primary"))
+        .await;
+    deployment.has_durable_proxy().await;
+    let file = deployment.data(1).join("pg_hba.conf");
+    let rules = std::fs::read_to_string(&file).expect("read");
+    std::fs::write(
+        &file,
+        format!("host all tenure_barrier all reject\n{rules}"),
+    )
+    .expect("written");
+    let end =
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'tenure_barrier'";
+    deployment
+        .tell(1, &["SELECT pg_reload_conf()", "SELECT pg_sleep(0.5)", end])
+        .await;
+
+    let served = writer_at(listen).await;
+    served.batch_execute("SELECT 1").await.expect("it serves");
+    deployment.named("1 session of app@127.0.0.1").await;
+
+    std::fs::write(&file, rules).expect("written");
+    deployment.tell(1, &["SELECT pg_reload_conf()"]).await;
+    deployment.has_durable_proxy().await;
+    served.batch_execute("SELECT 1").await.expect("it is kept");
+    deployment.stop().await;
+}
+
 impl Deployment {
     /// Waits for a barrier's session that has outlasted the trial of its login.
     pub async fn has_durable_proxy(&mut self) {

@@ -30,6 +30,19 @@ fn insert(number: u64) -> String {
     format!("INSERT INTO writes VALUES ('guarded', {number})")
 }
 
+/// The guard must not use up a timeout in a commit that never waits.
+async fn times_out_between_commits(session: &Client) {
+    let tell = |statement| session.batch_execute(statement);
+    tell("SET statement_timeout = 200").await.expect("set");
+    let commits = "DO $$BEGIN FOR n IN 1..1000000 LOOP \
+        PERFORM pg_logical_emit_message(true, '', ''); COMMIT; END LOOP; END$$";
+    for _ in 0..3 {
+        let error = tell(commits).await.expect_err("too slow");
+        assert_eq!(error.code(), Some(&SqlState::QUERY_CANCELED));
+    }
+    tell("RESET statement_timeout").await.expect("reset");
+}
+
 async fn nobody_ends_a_wait(version: Version) {
     // An answer that is logged must not turn into the error of a late cancel.
     let settings = "max_prepared_transactions = 5\nlog_min_duration_statement = 100";
@@ -81,6 +94,7 @@ async fn nobody_ends_a_wait(version: Version) {
         .batch_execute(&chosen)
         .await
         .expect("it does not wait");
+    times_out_between_commits(&local).await;
     let (slow, token) = send(local, "SELECT pg_sleep(60)");
     let sleeping = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
     deployment.shows(1, sleeping, "1").await;
@@ -145,5 +159,26 @@ async fn the_agent_loads_the_guard_names_older_sessions_and_takes_it_away_again(
     std::fs::remove_dir_all(deployment.stores[&2].files.guard()).expect("removed");
     deployment.restart_store(2);
     deployment.shows(2, LOADS_GUARD, "false").await;
+    deployment.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
+async fn a_setting_that_displaces_the_guard_is_named_without_any_session() {
+    let deployment = Deployment::of(Plan::default()).await;
+    for (place, words) in [
+        ("ROLE app", "the role app sets"),
+        ("DATABASE template1", "the database template1 sets"),
+        ("SYSTEM", "postgresql.auto.conf sets"),
+    ] {
+        let set = format!("ALTER {place} SET session_preload_libraries = auto_explain");
+        deployment.tell(1, &[&set, "SELECT pg_reload_conf()"]).await;
+        deployment.named(words).await;
+        let reset = format!("ALTER {place} RESET session_preload_libraries");
+        deployment
+            .tell(1, &[&reset, "SELECT pg_reload_conf()"])
+            .await;
+        deployment.judged(Severity::Ok).await;
+    }
     deployment.stop().await;
 }

@@ -23,6 +23,8 @@ use crate::postgres::sessions::output_of;
 const APP: u64 = 4;
 /// Time for a timeout, a retry, and another timeout.
 const PARTITION_LASTS: Duration = Duration::from_millis(900);
+/// A retry that finds its row then logs nothing, and so waits for nobody.
+const AS_ROWS: &str = "binlog_format = ROW";
 const JARS: &str = "/usr/share/java/postgresql.jar:/usr/share/java/mariadb-java-client.jar";
 
 trait Partitioned: Kind {
@@ -187,7 +189,7 @@ async fn postgres_without_the_guard_keeps_every_confirmed_row() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd, sql-drivers"]
 async fn mariadb_keeps_every_confirmed_row() {
-    assert_eq!(lost_rows::<Mariadb>(Plan::default(), "").await, 0);
+    assert_eq!(lost_rows::<Mariadb>(Plan::with(AS_ROWS), "").await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -206,5 +208,5 @@ async fn postgres_loses_rows_without_the_guard_and_the_barriers() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd, sql-drivers"]
 async fn mariadb_loses_rows_without_the_barriers() {
-    assert!(lost_rows::<Mariadb>(Plan::default(), "durable = false\n").await > 0);
+    assert!(lost_rows::<Mariadb>(Plan::with(AS_ROWS), "durable = false\n").await > 0);
 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use serde::Deserialize;
 use tenure_core::Endpoint;
 
+use super::net::{ConnectionError, Denial};
 use super::settings::{StoreLogin, Tls, TlsSettings, read_secret, typed};
 use super::{DriverFuture, LentLogin, Opaque, PrimaryId, Sessions, SettingsError};
 
@@ -81,9 +82,27 @@ pub enum Unconfirmed {
     /// The instance does not act as a primary now, or refuses the barrier.
     #[error("{0}")]
     Refused(String),
+    /// The instance does not let the barrier's account log in.
+    #[error("{0}")]
+    LoginDenied(String),
     /// What the primary has answered may be lost, so no retry can help.
     #[error("the primary was restarted or replaced")]
     Ended,
+}
+
+impl From<ConnectionError> for Unconfirmed {
+    fn from(error: ConnectionError) -> Self {
+        let refusal = format!("the primary refuses the proxy's barrier ({error})");
+        if let ConnectionError::Denied(Denial::Login(_) | Denial::Rights(_)) = error {
+            return Self::LoginDenied(refusal);
+        }
+        match error.is_answer() {
+            true => Self::Refused(refusal),
+            false => Self::Silent(format!(
+                "the primary does not answer the proxy's barrier ({error})"
+            )),
+        }
+    }
 }
 
 /// The source ports of a proxy's connections, as a Bloom filter with one hash function. It is small

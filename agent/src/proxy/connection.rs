@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_core::Endpoint;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::dialer::Dialer;
@@ -55,6 +55,8 @@ pub(super) struct Proxy {
     barriers: BTreeMap<&'static str, BarrierSource>,
     /// The output commit that new connections use.
     output_commit: Mutex<Option<admit::LatestCommit>>,
+    /// Tells that a primary has denied the login of the barriers.
+    login_denied: Notify,
     /// When a switchover has last reset a subscriber.
     subscriber_reset_at: Mutex<Option<Instant>>,
     /// Each connection has a receiver.
@@ -119,6 +121,7 @@ impl Proxy {
             refusal_delay: RefusalDelay::default(),
             barriers,
             output_commit: Mutex::new(None),
+            login_denied: Notify::new(),
             subscriber_reset_at: Mutex::new(None),
             stage: watch::Sender::new(Stage::Serving),
         })

@@ -386,8 +386,11 @@ async fn send_barriers(
                 Some(needed) => barrier.confirm(&needed.instances).await,
                 None => Err(Unconfirmed::Ended),
             };
-            refused_since = matches!(result, Err(Unconfirmed::Refused(_)))
-                .then(|| refused_since.unwrap_or_else(Instant::now));
+            refused_since = matches!(
+                result,
+                Err(Unconfirmed::Refused(_) | Unconfirmed::LoginDenied(_))
+            )
+            .then(|| refused_since.unwrap_or_else(Instant::now));
             match result {
                 Ok(()) => {
                     shared.state.lock().primary = barrier.primary();

@@ -9,7 +9,7 @@ import java.util.concurrent.TimeUnit;
 
 /** Writes with JDBC, and cancels each statement that takes too long. tests/stores/timeouts.rs runs it. */
 public class WithJdbc {
-    static final int THREADS = 4;
+    static final int THREADS = 12;
     static final ScheduledExecutorService TIMERS = Executors.newScheduledThreadPool(THREADS);
 
     public static void main(String[] arguments) {

@@ -61,8 +61,8 @@ impl Counts {
 /// Which of the released commits are known to be on a replica.
 #[derive(Debug, Default)]
 struct Proof {
-    /// The count of them all. None before the first reading, until which no client has an answer.
-    released: Option<u64>,
+    /// The count of them all. It starts at 0, because a retry can find the row of any earlier one.
+    released: u64,
     /// The first reading with the latest other count. `FLUSH STATUS` can also lower that.
     awaited: Option<Counts>,
 }
@@ -75,11 +75,7 @@ impl Proof {
         };
         let holds = match self.awaited.filter(is_same) {
             Some(awaited) => awaited.acknowledged < now.acknowledged,
-            None if self.awaited.is_none()
-                && self.released.is_none_or(|proven| proven == now.released) =>
-            {
-                true
-            }
+            None if self.awaited.is_none() && self.released == now.released => true,
             None => {
                 self.awaited = Some(now);
                 false
@@ -92,7 +88,7 @@ impl Proof {
     }
 
     fn accept(&mut self, now: Counts) {
-        (self.released, self.awaited) = (Some(now.released), None);
+        (self.released, self.awaited) = (now.released, None);
     }
 }
 
@@ -104,18 +100,9 @@ struct Counters {
     proof: Proof,
 }
 
-fn unconfirmed(error: &ConnectionError) -> Unconfirmed {
-    match error.is_answer() {
-        true => Unconfirmed::Refused(format!("the primary refuses the proxy's barrier ({error})")),
-        false => Unconfirmed::Silent(format!(
-            "the primary does not answer the proxy's barrier ({error})"
-        )),
-    }
-}
-
 async fn mode_of(connection: &mut Connection) -> Result<Row, Unconfirmed> {
     let answers = connection.query(&sql::commit_mode(), WITHIN).await;
-    let row = answers.map_err(|why| unconfirmed(&why))?.concat().pop();
+    let row = answers.map_err(Unconfirmed::from)?.concat().pop();
     row.ok_or_else(unreadable)
 }
 
@@ -135,7 +122,7 @@ impl Counters {
             return Ok(connection);
         }
         let opened = self.connector.open().await;
-        let mut connection = opened.map_err(|why| unconfirmed(&why))?;
+        let mut connection = opened.map_err(Unconfirmed::from)?;
         let started = mode_of(&mut connection).await?.number("started");
         let started = started.ok_or_else(unreadable)?;
         match *self.started.get_or_insert(started) == started {
@@ -167,7 +154,7 @@ impl Counters {
                 None,
                 "the primary has turned its binary log off, so no replica gets its commits",
             ),
-            Err(why) => return Err(unconfirmed(&why)),
+            Err(why) => return Err(Unconfirmed::from(why)),
         };
         if !writes_alone(connection).await? {
             return Ok(Err(lack));
@@ -202,7 +189,8 @@ mod tests {
     fn only_an_acknowledgement_after_a_release_covers_it() {
         let mut proof = Proof::default();
         for (released, acknowledged, holds) in [
-            (3, 10, true),
+            // These were released before the proxy has started.
+            (3, 10, false),
             (3, 11, true),
             // That acknowledgement may have come before the release.
             (4, 12, false),

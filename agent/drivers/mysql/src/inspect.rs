@@ -382,6 +382,12 @@ async fn read(
         return Ok(found);
     }
     found.lacks = of_status(&own, attached.len());
+    if dialect == Dialect::MariaDb && miscounts_killed_commits(version) {
+        found.lacks.push(InspectionFinding::warning(format!(
+            "MariaDB {version} counts a killed commit as acknowledged, so even the proxy can confirm one that a \
+             failover loses. Upgrade it to 10.6.17, 10.11.7, 11.4 or a later release of its series"
+        )));
+    }
     let plain = own.loses_encryption().filter(|_| settings.tls.is_none());
     found.lacks.extend(plain.map(InspectionFinding::critical));
     found.lacks.extend(of_accounts(connections, dialect).await?);
@@ -547,15 +553,48 @@ fn of_status(own: &Status, attached: usize) -> Vec<InspectionFinding> {
 }
 
 /// Whether a version of MySQL, such as `8.0.25-log`, is older than the agent supports.
-fn is_too_old(version: &str) -> bool {
+fn release(version: &str) -> Vec<u32> {
     let parts = version.split(['.', '-']);
-    let release: Vec<u32> = parts.map_while(|part| part.parse().ok()).collect();
-    release.as_slice() < OLDEST_MYSQL.as_slice()
+    parts.map_while(|part| part.parse().ok()).collect()
+}
+
+fn is_too_old(version: &str) -> bool {
+    release(version).as_slice() < OLDEST_MYSQL.as_slice()
+}
+
+/// Whether a MariaDB is from before MDEV-32551, and so gives the barrier nothing to see.
+fn miscounts_killed_commits(version: &str) -> bool {
+    match *release(version).as_slice() {
+        [10, 6, patch, ..] => patch < 17,
+        [10, 11, patch, ..] => patch < 7,
+        [major, minor, ..] => (major, minor) < (11, 4),
+        [] | [_] => true,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_older_releases_of_mariadb_miscount() {
+        for old in [
+            "10.5.29",
+            "10.6.16-MariaDB",
+            "10.11.6-MariaDB-0+deb12u1-log",
+            "11.0.2",
+        ] {
+            assert!(miscounts_killed_commits(old), "{old}");
+        }
+        for new in [
+            "10.6.17-12-MariaDB-enterprise",
+            "10.11.14-MariaDB",
+            "11.4.2",
+            "12.0.1",
+        ] {
+            assert!(!miscounts_killed_commits(new), "{new}");
+        }
+    }
 
     #[test]
     fn the_manual_has_the_same_grants() {

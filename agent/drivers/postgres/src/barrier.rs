@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::{
     Barrier, BarrierSettings, Barriers, DriverFuture, SettingsError, Unconfirmed,
 };
@@ -57,12 +58,7 @@ struct Commit {
 }
 
 fn unconfirmed(error: &Error) -> Unconfirmed {
-    match error.is_answer() {
-        true => Unconfirmed::Refused(format!("the primary refuses the proxy's barrier ({error})")),
-        false => Unconfirmed::Silent(format!(
-            "the primary does not answer the proxy's barrier ({error})"
-        )),
-    }
+    ConnectionError::from(error.clone()).into()
 }
 
 impl Commit {

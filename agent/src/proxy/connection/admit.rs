@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::connect::Obstacle;
 use super::{AGAIN_AFTER, Proxy};
-use crate::driver::{Barriers, LentLogin};
+use crate::driver::{Barriers, LentLogin, Unconfirmed};
 use crate::proxy::output_commit::{BarrierState, OutputCommit};
 use crate::proxy::routes::Durability;
 
@@ -47,7 +47,13 @@ impl Proxy {
     ) -> Result<Arc<OutputCommit>, Obstacle> {
         let output_commit = self.output_commit_at(target, durability)?;
         if !output_commit.is_ready() {
-            let unconfirmed = || Obstacle::Unconfirmed(target.clone(), output_commit.error());
+            let unconfirmed = || {
+                let why = output_commit.error();
+                if let Unconfirmed::LoginDenied(_) = why {
+                    self.login_denied.notify_waiters();
+                }
+                Obstacle::Unconfirmed(target.clone(), why)
+            };
             let mut passing = std::pin::pin!(output_commit.pass());
             loop {
                 match timeout(AGAIN_AFTER, &mut passing).await {

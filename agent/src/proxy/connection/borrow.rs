@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::Proxy;
 use super::connect::Obstacle;
-use crate::driver::BarrierOffer;
+use crate::driver::{BarrierOffer, Unconfirmed};
 use crate::proxy::relay::Upstream;
 use crate::proxy::routes::{Durability, Routes};
 
@@ -27,12 +27,29 @@ impl Proxy {
     ) {
         loop {
             let offer = offers.borrow_and_update().clone();
-            let changed = tokio::select! {
-                () = self.accept(offer, &routes) => offers.changed().await,
-                changed = offers.changed() => changed,
+            let obeying = async {
+                self.accept(offer, &routes).await;
+                self.serve_through_denials(&routes).await;
             };
-            if changed.is_err() {
-                return;
+            tokio::select! {
+                () = obeying => {}
+                changed = offers.changed() => if changed.is_err() {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// A login that has passed its trial can be denied later, such as by the next primary.
+    async fn serve_through_denials(&self, routes: &watch::Sender<Routes>) {
+        loop {
+            self.login_denied.notified().await;
+            let borrowed = routes.borrow().borrowed().cloned();
+            if borrowed.is_some() {
+                self.switch_to(None, routes).await;
+                // Its error would count against the login after the next trial.
+                self.output_commit.lock().take();
+                self.switch_to(borrowed, routes).await;
             }
         }
     }
@@ -47,6 +64,10 @@ impl Proxy {
                 lent: Some(login),
             }),
         };
+        self.switch_to(wanted, routes).await;
+    }
+
+    async fn switch_to(&self, wanted: Option<Durability>, routes: &watch::Sender<Routes>) {
         let is_due = |routes: &Routes| {
             let is_of_log = routes.durability.is_some() && routes.borrowed().is_none();
             !is_of_log && !routes.is_final && routes.durability != wanted
@@ -63,7 +84,7 @@ impl Proxy {
         });
         if has_changed {
             let (service, is_durable) = (&self.config.service, wanted.is_some());
-            tracing::info!(%service, is_durable, "the primary's agent has changed whether replies wait for a barrier");
+            tracing::info!(%service, is_durable, "the proxy has changed whether replies wait for a barrier");
         }
     }
 
@@ -86,8 +107,11 @@ impl Proxy {
         let target = target.ok_or(Obstacle::NoInstance(self.config.role))?;
         self.require_voucher(&target)?;
         let mut barrier = self.barriers_of(durability)?(&target);
-        let confirmed = barrier.confirm(&durability.instances).await;
-        confirmed.map_err(|why| Obstacle::Unconfirmed(target, why))
+        match barrier.confirm(&durability.instances).await {
+            // While the replicas lag, the clients need the barriers most.
+            Ok(()) | Err(Unconfirmed::Lagging(_)) => Ok(()),
+            Err(why) => Err(Obstacle::Unconfirmed(target, why)),
+        }
     }
 
     /// Makes the replies of an open connection wait too. Such barriers need no session, so its

@@ -71,7 +71,7 @@ pub(crate) fn at_login(error: ConnectionError) -> ConnectionError {
         // host.
         1040 | 1129 | 1203 | 1226 => ConnectionError::Denied(Denial::Full(why)),
         // A wrong name or password, an expired password, or a locked host or account.
-        1045 | 1130 | 1524 | 1698 | 1820 | 1862 | 3118 | 4151 => {
+        1045 | 1130 | 1184 | 1524 | 1698 | 1820 | 1862 | 3118 | 4151 => {
             ConnectionError::Denied(Denial::Login(why))
         }
         3159 => ConnectionError::Denied(Denial::Login(format!("TLS is required: {why}"))),

@@ -50,9 +50,11 @@ pub(crate) fn has_written() -> bool {
     GetTopTransactionIdIfAny() != 0
 }
 
-/// Whether `synchronous_standby_names` is set.
-pub(crate) fn has_standbys() -> bool {
+/// Whether the settings make a commit wait for standbys.
+pub(crate) fn commits_wait() -> bool {
+    let is_remote = |level: &CStr| level != c"off" && level != c"local";
     with_setting(c"synchronous_standby_names", |names| !names.is_empty())
+        && with_setting(c"synchronous_commit", is_remote)
 }
 
 pub(crate) fn major_version() -> c_int {

@@ -28,7 +28,7 @@ pub(crate) fn release() {
     // that has succeeded into an error, and the client would write twice.
     // SAFETY: the flag is a `volatile sig_atomic_t` of this process.
     unsafe {
-        if is_cancelled.read_volatile() != 0 && server::has_standbys() {
+        if is_cancelled.read_volatile() != 0 && server::commits_wait() {
             is_cancelled.write_volatile(0);
         }
     }

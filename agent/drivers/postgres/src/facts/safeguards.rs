@@ -21,6 +21,9 @@ pub(crate) struct Safeguards {
     pub(crate) has_guard_line: bool,
     /// Where the operator sets `session_preload_libraries`, which overrides that file.
     pub(crate) other_preload: Option<String>,
+    /// A role or a database whose own `session_preload_libraries` does the same.
+    pub(crate) exempted: Option<String>,
+    pub(crate) has_durable_proxy: bool,
     pub(crate) has_barrier_account: bool,
     pub(crate) subscriptions: Vec<Subscription>,
 }
@@ -36,6 +39,14 @@ impl Safeguards {
             (Some(_), Some(place)) => Some(format!("{place} sets session_preload_libraries")),
             (Some(_), None) => None,
         }
+    }
+
+    /// What displaces the guard with no proxy in its place. A look at the sessions would miss the
+    /// short ones.
+    pub(crate) fn displaced_by(&self) -> Option<&String> {
+        let server = self.other_preload.as_ref().filter(|_| !self.loads_guard);
+        let is_open = (self.has_guard_files || self.has_guard_line) && !self.has_durable_proxy;
+        server.or(self.exempted.as_ref()).filter(|_| is_open)
     }
 }
 

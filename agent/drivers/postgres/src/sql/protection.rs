@@ -33,6 +33,11 @@ pub(crate) fn safeguards(guard_dir: Option<&str>) -> Query {
             (SELECT 'line ' || sourceline || ' of ' || sourcefile FROM preload WHERE NOT is_ours ORDER BY seqno DESC LIMIT 1),
             (SELECT 'the ' || source FROM pg_settings
                 WHERE name = 'session_preload_libraries' AND source NOT IN ('default', 'configuration file'))),
+        'exempted', (SELECT CASE WHEN setrole <> 0 THEN 'the role ' || setrole::regrole
+                ELSE coalesce('the database ' || (SELECT datname FROM pg_database WHERE oid = setdatabase), 'every role') END
+            FROM pg_db_role_setting, unnest(setconfig) pair
+            WHERE pair LIKE 'session_preload_libraries=%' AND pair NOT LIKE '%{GUARD}%' ORDER BY 1 LIMIT 1),
+        'has_durable_proxy', EXISTS (SELECT FROM pg_stat_activity WHERE application_name = '{OTHER}' AND usename <> current_user),
         'has_barrier_account', EXISTS (SELECT FROM pg_roles WHERE rolname = '{BARRIER_USER}' AND rolcanlogin),
         'subscriptions', (SELECT coalesce(json_agg(json_build_object(
                 'id', oid::bigint, 'name', subname, 'commit', lower(subsynccommit),

@@ -62,7 +62,7 @@ impl Round<'_> {
         }
         let obstacle = self.keep_guard(&found).await?;
         let mut protection = Protection::COMPLETE;
-        if obstacle.is_some() && stage.is_managed {
+        if (obstacle.is_some() || found.exempted.is_some()) && stage.is_managed {
             protection.barrier = self.offer(&found).await?;
         }
         if is_relied_on {
@@ -167,6 +167,12 @@ impl Round<'_> {
     ) -> Result<Option<String>, Error> {
         if self.settings.accepts(Protection::ACCEPTED) {
             return Ok(None);
+        }
+        if let Some(place) = found.displaced_by() {
+            return Ok(Some(format!(
+                "a failover can lose a cancelled commit, because {place} sets session_preload_libraries, which \
+                 turns the commit guard off. Change that, or use the proxy, and admit {BARRIER_USER} in pg_hba.conf"
+            )));
         }
         let since = self.done.guarded_until.lock().clone();
         let query = protection::unprotected_sessions(found.loads_guard, since.as_deref());
