@@ -113,16 +113,39 @@ const POSTGRES: Section = Section {
 const POSTGRES_PROXY: Section = Section {
     name: "postgres-proxy",
     bench: "proxy",
-    arguments: "--store postgres --turns 3 --turn-ms 2000",
+    arguments: "--store postgres --turns 8 --turn-ms 2000",
     columns: &[
-        column(Side::Tenure, "durable", "Durable proxy"),
         column(Side::Tenure, "plain", "Plain proxy"),
+        column(Side::Baseline, "unguarded", "The same without the guard"),
+        column(Side::Tenure, "durable", "Durable proxy"),
         column(Side::Baseline, "direct", "No proxy"),
     ],
     rows: &[
         line("tpcb-like, 16 client(s)", "TPC-B, 16 clients"),
         line("tpcb-like, 1 client(s)", "TPC-B, 1 client"),
         line("select-only, 16 client(s)", "Only reads, 16 clients"),
+        line("select-only, 1 client(s)", "Only reads, 1 client"),
+    ],
+    details: &[],
+    chart: None,
+};
+
+const MARIADB_PROXY: Section = Section {
+    name: "mariadb-proxy",
+    bench: "proxy",
+    arguments: "--store mariadb --turns 6 --turn-ms 2000",
+    columns: &[
+        column(Side::Tenure, "durable", "Durable proxy"),
+        column(Side::Tenure, "plain", "Plain proxy"),
+        column(Side::Baseline, "direct", "No proxy"),
+    ],
+    rows: &[
+        line(
+            "oltp_read_write, 16 client(s)",
+            "Reads and writes, 16 clients",
+        ),
+        line("oltp_read_write, 1 client(s)", "Reads and writes, 1 client"),
+        line("oltp_point_select, 16 client(s)", "Only reads, 16 clients"),
     ],
     details: &[],
     chart: None,
@@ -237,7 +260,7 @@ const SIZE: Section = Section {
     chart: None,
 };
 
-pub const SECTIONS: [Section; 12] = [
+pub const SECTIONS: [Section; 13] = [
     REDIS,
     failover(
         "mariadb",
@@ -263,6 +286,7 @@ pub const SECTIONS: [Section; 12] = [
     ),
     PROXY,
     POSTGRES_PROXY,
+    MARIADB_PROXY,
     ETCD,
     WATCHERS,
     RUN,

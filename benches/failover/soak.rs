@@ -56,6 +56,7 @@ pub async fn run<S: Measured>(context: &Context<'_>, minutes: u32) -> Result<(),
         clients: PGBENCH_CLIENTS,
         lasting: MINUTE,
         rate: options.pgbench_rate,
+        is_guarded: true,
     });
     let ((epoch, term), starts) = (stack.epoch_and_term().await?, starts(&mut stack));
     if pgbench.is_some() {

@@ -4,6 +4,7 @@ mod load;
 mod memory;
 mod pgbench;
 mod speed;
+mod sysbench;
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -32,7 +33,7 @@ use speed::Route;
 
 const WAIT: Wait = Wait::seconds(60);
 
-/// Measure the local proxy with Redis, or with PostgreSQL and pgbench.
+/// Measure the local proxy with Redis, with PostgreSQL and pgbench, or with MariaDB and sysbench.
 #[derive(Parser)]
 struct Options {
     /// The store behind the proxy
@@ -44,7 +45,7 @@ struct Options {
     /// Turns of each route in each case
     #[arg(long, default_value_t = 5)]
     turns: usize,
-    /// The length of one turn in milliseconds; pgbench rounds it up to seconds
+    /// The length of one turn in milliseconds; pgbench and sysbench round it up to seconds
     #[arg(long, default_value_t = 1_000)]
     turn_ms: u64,
     /// Open connections for the measure of memory; the proxy needs two open files for each
@@ -62,6 +63,7 @@ struct Options {
 enum StoreKind {
     Redis,
     Postgres,
+    Mariadb,
 }
 
 fn main() -> ExitCode {
@@ -119,8 +121,10 @@ async fn bench(options: &Options) -> Result<(), Error> {
     let data = tempfile::tempdir().map_err(Error::failed("making a directory"))?;
     let group = Group::begin(data.path()).map_err(Error::file("watch over", data.path()))?;
     let launcher = Launcher::new(data.path(), Some(group.id()));
-    if options.store == StoreKind::Postgres {
-        return pgbench::bench(options, &launcher).await;
+    match options.store {
+        StoreKind::Postgres => return pgbench::bench(options, &launcher).await,
+        StoreKind::Mariadb => return sysbench::bench(options, &launcher).await,
+        StoreKind::Redis => {}
     }
     let (tenure, host) = (&options.tenure, &Host::LOOPBACK);
     let servers = cluster::Options::servers(SERVERS).measuring(tenure, &launcher);

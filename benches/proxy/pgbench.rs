@@ -1,4 +1,5 @@
-//! Measures the durable proxy beside the plain one and a direct connection, with pgbench.
+//! Measures the durable proxy and the commit guard beside the plain proxy and a direct connection,
+//! with pgbench.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -20,11 +21,14 @@ use crate::{Options, WAIT};
 
 const MOST_CLIENTS: u32 = 16;
 /// Each script of pgbench, with its number of clients.
-const CASES: [(&str, u32); 3] = [
+const CASES: [(&str, u32); 4] = [
     ("tpcb-like", MOST_CLIENTS),
     ("tpcb-like", 1),
     ("select-only", MOST_CLIENTS),
+    ("select-only", 1),
 ];
+/// The route through the plain proxy whose sessions do not load the guard.
+const UNGUARDED: &str = "unguarded";
 /// Only a proxy that is durable logs in with this account.
 const BARRIERS: &str = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'tenure_proxy'";
 
@@ -56,7 +60,12 @@ pub async fn bench(options: &Options, launcher: &Launcher) -> Result<(), Error> 
         format!("{first}durable = false\n{second}[proxies.settings]\npassword_file = {file:?}\n");
     let app = deployment.cluster.agent_config(host, NODES + 1)?;
     let agent = deployment.cluster.start_agent(host, &app, &tables).await?;
-    let routes = [("plain", plain), ("durable", durable), ("direct", direct)];
+    let routes = [
+        ("plain", plain),
+        (UNGUARDED, plain),
+        ("durable", durable),
+        ("direct", direct),
+    ];
     for (name, address) in routes {
         let answers = async || {
             link::ask(address, "SELECT 1")
@@ -92,11 +101,18 @@ async fn measure(
             clients,
             lasting: Duration::from_secs(options.turn_ms.div_ceil(1_000)),
             rate: None,
+            is_guarded: true,
         };
         for turn in 0..options.turns {
             // The first run of a case is the slowest, so the order changes with each turn.
             for (name, address) in routes.iter().cycle().skip(turn).take(routes.len()) {
-                let achieved = pgbench.run(*address).await?;
+                let is_guarded = *name != UNGUARDED;
+                let achieved = Pgbench {
+                    is_guarded,
+                    ..pgbench
+                }
+                .run(*address)
+                .await?;
                 // Its time includes that for connecting, so a short turn may end before a commit.
                 if achieved.committed == 0 && achieved.failed == 0 {
                     let why = format!(

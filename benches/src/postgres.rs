@@ -93,6 +93,8 @@ pub struct Pgbench {
     pub lasting: Duration,
     /// The transactions per second of all clients together. None for as many as possible.
     pub rate: Option<u32>,
+    /// Whether its sessions load the commit guard.
+    pub is_guarded: bool,
 }
 
 /// What one run of pgbench has achieved.
@@ -108,7 +110,11 @@ pub struct Achieved {
     pub errors: String,
 }
 
-async fn pgbench(address: SocketAddr, arguments: &[String]) -> Result<Output, Error> {
+async fn pgbench(
+    address: SocketAddr,
+    arguments: &[String],
+    options: &str,
+) -> Result<Output, Error> {
     let (program, ip, port) = (VERSION.tool("pgbench"), address.ip(), address.port());
     let mut command = tokio::process::Command::new(&program);
     command
@@ -118,6 +124,7 @@ async fn pgbench(address: SocketAddr, arguments: &[String]) -> Result<Output, Er
             OPERATOR.name
         ))
         .env("LC_ALL", "C")
+        .env("PGOPTIONS", options)
         .stdin(Stdio::null())
         .kill_on_drop(true);
     command.output().await.map_err(Error::file("run", program))
@@ -131,7 +138,7 @@ impl Pgbench {
     /// pgbench has failed. A retry is safe.
     pub async fn prepare(primary: SocketAddr, clients: u32) -> Result<(), Error> {
         let arguments = ["--initialize".to_owned(), format!("--scale={clients}")];
-        let output = pgbench(primary, &arguments).await?;
+        let output = pgbench(primary, &arguments, "").await?;
         let said = String::from_utf8_lossy(&output.stderr);
         match output.status.success() {
             true => Ok(()),
@@ -151,7 +158,11 @@ impl Pgbench {
             format!("--time={}", self.lasting.as_secs()),
         ];
         arguments.extend(self.rate.map(|rate| format!("--rate={rate}")));
-        let output = pgbench(address, &arguments).await?;
+        let options = match self.is_guarded {
+            true => "",
+            false => "-c session_preload_libraries=",
+        };
+        let output = pgbench(address, &arguments, options).await?;
         let [report, errors] =
             [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
         let mut achieved = Achieved::read(&report, &errors);

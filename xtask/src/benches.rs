@@ -23,7 +23,7 @@ enum Name {
     Failover,
     /// The servers beside etcd.
     Etcd,
-    /// The local proxy beside a direct connection and HAProxy, or with pgbench.
+    /// The local proxy beside a direct connection and HAProxy, or with pgbench or sysbench.
     Proxy,
     /// `tenure run` beside `etcdctl lock`. It needs root.
     Singleton,

@@ -61,6 +61,7 @@ const PROGRAMS: &[Program] = &[
     ("redis-sentinel", "redis-sentinel=5:7.0.*",   "redis-sentinel", &[Tests, Bench]),
     ("mariadbd",       "mariadb-server=1:10.11.*", "mariadbd",       &[Tests, Upgrade, Bench]),
     ("mariadb-backup", "mariadb-backup=1:10.11.*", "mariadbd",       &[Tests, Bench]),
+    ("sysbench",       "sysbench",                 "sysbench",       &[Bench]),
     ("pgbouncer",      "pgbouncer",                "pgbouncer",      &[Tests]),
     ("pgbackrest",     "pgbackrest",               "pgbackrest",     &[Tests]),
     // Its programs are not in `PATH`. The package also makes the user that PostgreSQL 18 runs as.
