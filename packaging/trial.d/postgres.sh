@@ -46,10 +46,10 @@ guard_comes_and_goes() {
     local n=3 without
     await loads_guard 1
     await loads_guard $n
-    on $n 'dpkg-deb -R tenure_*.deb older && rm -r older/usr/lib/tenure && sed -i "s/^Version:.*/Version: 0.3.0-1/" older/DEBIAN/control &&
-        dpkg-deb -Znone -b older older.deb && dpkg -i older.deb'
+    on $n 'dpkg-deb -R tenure_*.deb /root/older && cd /root && rm -r older/usr/lib/tenure &&
+        sed -i "s/^Version:.*/Version: 0.3.0-1/" older/DEBIAN/control && dpkg-deb -Znone -b older older.deb && dpkg -i older.deb'
     without=$(query $n "SELECT 'a login with [' || current_setting('session_preload_libraries') || ']'")
-    on $n 'dpkg -i tenure_*.deb && rm -r older older.deb'
+    on $n 'dpkg -i tenure_*.deb && rm -r /root/older /root/older.deb'
     await loads_guard $n
     await is_settled
     report 'the commit guard' "$without after a downgrade, and the guard after the upgrade" '^a login with \[\] '

@@ -37,6 +37,9 @@ move_from_sentinel() {
     report_check 'after the move'
 }
 
+# The next job demands a health without warnings.
+review_failover() { on 1 'tenure receipts && tenure service review'; }
+
 # A Sentinel that has come back at boot would hold the port, and name the port of Redis itself.
 follow_sentinel_port() {
     await sentinel_ports_name "10.0.0.$(primary):$port"
