@@ -98,6 +98,9 @@ async fn an_instance_that_was_empty_before_its_agent_stopped_prevents_the_start(
             "kill $AGENT && wait $AGENT && redis-cli -h 10.0.0.2 SET precious 1",
         )
         .await;
+    // Until then the leader goes by the agent's last heartbeat.
+    let silence = "until_said 'db-2 has sent no heartbeat' tenure status";
+    deployment.paste([3], silence).await;
     says(
         exits(&mut deployment, 3, 0, "tenure adopt --port 6379").await,
         "the agent on db-2 does not report",
