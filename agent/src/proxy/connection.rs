@@ -253,13 +253,13 @@ impl Proxy {
     ) -> Next {
         let mut routes = self.routes.clone();
         loop {
-            let is_dropped = {
+            let (is_dropped, is_leaving) = {
                 let routes = routes.borrow_and_update();
                 let is_dropped = routes.drops(&upstream.target, upstream.participant.is_some());
-                upstream
-                    .participant
-                    .take_if(|_| routes.durability.is_none() && !is_dropped);
-                is_dropped
+                let is_plain = routes.durability.is_none() && !is_dropped;
+                let is_leaving = is_plain && !routes.is_final && upstream.awaits_borrowed_barrier();
+                upstream.participant.take_if(|_| is_plain && !is_leaving);
+                (is_dropped, is_leaving)
             };
             if upstream.participant.is_none() && !is_dropped {
                 self.cover(upstream);
@@ -286,8 +286,11 @@ impl Proxy {
                 if orders.condition.is_switching {
                     client.recall(upstream);
                 }
-                self.decide(stop, orders, client, upstream)
-                    .map_or(Poll::Pending, Poll::Ready)
+                match self.decide(stop, orders, client, upstream) {
+                    Some(next) => Poll::Ready(Some(next)),
+                    None if is_leaving && !upstream.awaits_borrowed_barrier() => Poll::Ready(None),
+                    None => Poll::Pending,
+                }
             });
             tokio::select! {
                 biased;
@@ -296,7 +299,9 @@ impl Proxy {
                 },
                 _ = stage.changed() => {}
                 Some(()) = async { condition.as_mut()?.changed().await.ok() } => {}
-                next = moving => return next,
+                next = moving => if let Some(next) = next {
+                    return next;
+                },
             }
         }
     }

@@ -16,7 +16,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::routes::Routes;
+use super::routes::{Durability, Routes};
 use crate::driver::health::Every;
 use crate::driver::{Barrier, PortSet, PrimaryId, Sessions, Unconfirmed};
 
@@ -39,6 +39,8 @@ const PORTS_SHOWN_FOR: Duration = Duration::from_secs(15);
 pub(super) struct OutputCommit {
     shared: Arc<Shared>,
     pub(super) new_session: Sessions,
+    /// Whether its barriers use a login that an agent has lent.
+    pub(super) is_borrowed: bool,
     tasks: [JoinHandle<()>; 2],
 }
 
@@ -181,18 +183,27 @@ impl Drop for OutputCommit {
 }
 
 impl OutputCommit {
-    /// `routes` says which replicas can confirm a barrier. `give_up_after` is the time until
-    /// [`BarrierState::Overdue`] and [`BarrierState::GivenUp`].
+    /// `routes` says which replicas can confirm a barrier. `borrowed` takes its place once it asks
+    /// for none. `give_up_after` is the time until [`BarrierState::Overdue`] and
+    /// [`BarrierState::GivenUp`].
     pub(super) fn new(
         barrier: impl Fn() -> Box<dyn Barrier>,
         routes: watch::Receiver<Routes>,
+        borrowed: Option<Durability>,
         give_up_after: Duration,
     ) -> Self {
         let (shared, sender) = (Arc::<Shared>::default(), barrier());
+        let is_borrowed = borrowed.is_some();
+        let needed = move || {
+            let routes = routes.borrow();
+            let borrowed = borrowed.as_ref().filter(|_| !routes.is_final);
+            routes.durability.as_ref().or(borrowed).cloned()
+        };
         Self {
             new_session: sender.sessions(),
+            is_borrowed,
             tasks: [
-                tokio::spawn(send_barriers(sender, routes, shared.clone(), give_up_after)),
+                tokio::spawn(send_barriers(sender, needed, shared.clone(), give_up_after)),
                 tokio::spawn(drain_before_pauses(barrier(), shared.clone())),
             ],
             shared,
@@ -364,7 +375,7 @@ async fn drain_before_pauses(mut barrier: Box<dyn Barrier>, shared: Arc<Shared>)
 
 async fn send_barriers(
     mut barrier: Box<dyn Barrier>,
-    routes: watch::Receiver<Routes>,
+    needed: impl Fn() -> Option<Durability>,
     shared: Arc<Shared>,
     give_up_after: Duration,
 ) {
@@ -381,8 +392,7 @@ async fn send_barriers(
             }
             shared.state.lock().sent += 1;
             barrier.expect_pause(shared.condition.borrow().is_switching);
-            let needed = routes.borrow().durability.clone();
-            let result = match needed {
+            let result = match needed() {
                 Some(needed) => barrier.confirm(&needed.instances).await,
                 None => Err(Unconfirmed::Ended),
             };

@@ -125,6 +125,13 @@ impl Upstream {
         self.participant = Some(commit.enter(own));
     }
 
+    /// Nobody chooses the end of a borrowed barrier, so such replies must go on waiting after it.
+    /// One of them may confirm a commit that no replica has.
+    pub(super) fn awaits_borrowed_barrier(&self) -> bool {
+        let is_borrowed = |participant: &Participant| participant.commit.is_borrowed;
+        self.held.is_some() && self.participant.as_ref().is_some_and(is_borrowed)
+    }
+
     pub(super) fn undelivered(&self) -> &[u8] {
         self.held.as_ref().map_or(&[], |(replies, _)| replies)
     }

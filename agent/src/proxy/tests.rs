@@ -460,7 +460,7 @@ async fn only_a_recent_barrier_admits_a_connection_at_once() {
             new_session: opaque,
         }) as _
     };
-    let commit = output_commit::OutputCommit::new(by_hand, rig.routes.subscribe(), BOUND);
+    let commit = output_commit::OutputCommit::new(by_hand, rig.routes.subscribe(), None, BOUND);
     assert!(!commit.is_ready());
     rig.confirming(commit.pass()).await.unwrap();
     assert!(commit.is_ready());

@@ -104,6 +104,7 @@ impl Proxy {
         let commit = Arc::new(OutputCommit::new(
             || barriers(target),
             self.routes.clone(),
+            durability.lent.is_some().then(|| durability.clone()),
             self.config.wait,
         ));
         *slot = Some(LatestCommit {

@@ -2,6 +2,7 @@
 //!
 //! The proxy first tries that login. A rule of the database that keeps it out must not stop the
 //! applications, so the proxy then serves as before, and the agent names its clients in the health.
+//! A reply that already waits for a barrier leaves only with one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,8 +48,6 @@ impl Proxy {
             let borrowed = routes.borrow().borrowed().cloned();
             if borrowed.is_some() {
                 self.switch_to(None, routes).await;
-                // Its error would count against the login after the next trial.
-                self.output_commit.lock().take();
                 self.switch_to(borrowed, routes).await;
             }
         }
@@ -83,6 +82,8 @@ impl Proxy {
             is_due
         });
         if has_changed {
+            // Its barriers would go on for nobody, and its error count against the next trial.
+            self.output_commit.lock().take_if(|_| wanted.is_none());
             let (service, is_durable) = (&self.config.service, wanted.is_some());
             tracing::info!(%service, is_durable, "the proxy has changed whether replies wait for a barrier");
         }
