@@ -9,6 +9,7 @@
 
 mod adopt;
 mod alone;
+mod barriers;
 mod deployment;
 mod differences;
 mod elsewhere;

@@ -92,7 +92,7 @@ jobs:
           npm install --ignore-scripts --prefix "$RUNNER_TEMP/node" bullmq ioredis
       - name: Make the machines' Debian
         run: debootstrap --variant=minbase --include="$(paste -sd , packaging/trial.d/packages.txt)" bookworm "$RUNNER_TEMP/debian"
-      - run: cargo build --release --locked --package tenure
+      - run: cargo build --release --locked --package tenure --package 'tenure-guard*'
       - name: Run the trial
         run: |
           # The machines' disks are overlays, which cannot lie on the container's own.

@@ -234,14 +234,19 @@ async fn the_durable_proxy_reports_no_success_for_a_row_that_no_standby_has() {
 #[ignore = "needs postgres"]
 async fn without_the_guard_a_proxy_becomes_durable_by_itself() {
     let (mut deployment, listen) = (Deployment::of(Plan::with(WITHOUT_GUARD)).await, free());
-    let direct = writer_at(deployment.address(1)).await;
-    deployment.named("1 session of app@127.0.0.1").await;
-    drop(direct);
+    deployment.named("turns the commit guard off").await;
     let table = proxy(listen, SERVICE, "primary") + "wait = '60s'\n";
     deployment.launch_agent(APP, &table).await;
     let early = writer_at(listen).await;
     deployment.has_durable_proxy().await;
     early.batch_execute("SELECT 1").await.expect("it is kept");
+    let beside = writer_at(deployment.address(1)).await;
+    let pid = beside.query_one("SELECT pg_backend_pid()", &[]).await;
+    let pid: i32 = pid.expect("a row").get(0);
+    let only_that = format!("1 session of app@127.0.0.1, such as pid {pid}.");
+    deployment.named(&only_that).await;
+    drop(beside);
+    deployment.judged(tenure_core::Severity::Ok).await;
 
     let is_saved = |path: &std::path::Path| {
         std::fs::read_to_string(path).is_ok_and(|text| text.contains("tenure_barrier"))
@@ -249,6 +254,37 @@ async fn without_the_guard_a_proxy_becomes_durable_by_itself() {
     let saved = async || deployment.agent_files(APP, is_saved).pop();
     deployment.until("the saved login", saved).await;
     protects_its_clients(deployment, listen).await;
+}
+
+/// Returns the primary's `pg_hba.conf`, and the rules that it had.
+async fn deny_barriers(deployment: &Deployment) -> (std::path::PathBuf, String) {
+    let file = deployment.data(1).join("pg_hba.conf");
+    let rules = std::fs::read_to_string(&file).expect("read");
+    let denying = format!("host all tenure_barrier all reject\n{rules}");
+    std::fs::write(&file, denying).expect("written");
+    let end =
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'tenure_barrier'";
+    deployment
+        .tell(1, &["SELECT pg_reload_conf()", "SELECT pg_sleep(0.5)", end])
+        .await;
+    (file, rules)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
+async fn a_denial_of_the_borrowed_login_releases_no_reply_that_waits() {
+    let (mut deployment, listen) = (Deployment::of(Plan::with(WITHOUT_GUARD)).await, free());
+    deployment
+        .launch_agent(APP, &proxy(listen, SERVICE, "primary"))
+        .await;
+    deployment.has_durable_proxy().await;
+    let writers = three_writers_at(listen).await;
+    let frozen = deployment.freeze_senders(1).await;
+    let answers = send_unreplicated(&deployment, writers, "held").await;
+    deny_barriers(&deployment).await;
+    assert_eq!(successes(answers).await, 0);
+    drop(frozen);
+    deployment.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -259,22 +295,11 @@ async fn a_proxy_serves_while_its_borrowed_login_is_denied() {
         .launch_agent(APP, &proxy(listen, SERVICE, "primary"))
         .await;
     deployment.has_durable_proxy().await;
-    let file = deployment.data(1).join("pg_hba.conf");
-    let rules = std::fs::read_to_string(&file).expect("read");
-    std::fs::write(
-        &file,
-        format!("host all tenure_barrier all reject\n{rules}"),
-    )
-    .expect("written");
-    let end =
-        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'tenure_barrier'";
-    deployment
-        .tell(1, &["SELECT pg_reload_conf()", "SELECT pg_sleep(0.5)", end])
-        .await;
+    let (file, rules) = deny_barriers(&deployment).await;
 
     let served = writer_at(listen).await;
     served.batch_execute("SELECT 1").await.expect("it serves");
-    deployment.named("1 session of app@127.0.0.1").await;
+    deployment.named("turns the commit guard off").await;
 
     std::fs::write(&file, rules).expect("written");
     deployment.tell(1, &["SELECT pg_reload_conf()"]).await;

@@ -70,6 +70,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
         &["core", "proto/host", "client", "agent", WORLD],
     ),
     ("agent/drivers/postgres/guard", &[]),
+    ("agent/drivers/postgres/guard/workers", &[]),
     (
         "agent/drivers/copies",
         &[

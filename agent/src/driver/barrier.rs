@@ -112,8 +112,9 @@ impl From<ConnectionError> for Unconfirmed {
 pub struct PortSet([u128; 2]);
 
 impl PortSet {
-    /// A prime, because Linux prefers even ports.
-    pub(crate) const BITS: u16 = 251;
+    /// A port sets the bit of its remainder by this. It is a prime, because Linux prefers even
+    /// ports.
+    pub const BITS: u16 = 251;
 
     /// Adds a port.
     pub fn insert(&mut self, port: u16) {
@@ -129,9 +130,7 @@ impl PortSet {
         with == self
     }
 
-    /// Reads the text that `to_string` makes.
-    #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
+    fn parse(text: &str) -> Option<Self> {
         let (low, high) = text.split_once('.')?;
         let half = |digits| u128::from_str_radix(digits, 16).ok();
         Some(Self([half(low)?, half(high)?]))
@@ -141,6 +140,40 @@ impl PortSet {
 impl std::fmt::Display for PortSet {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{:x}.{:x}", self.0[0], self.0[1])
+    }
+}
+
+/// What a barrier's connection shows the primary's agent of its proxy's connections.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ShownPorts {
+    /// The source port of the barrier's connection.
+    pub own: u16,
+    /// Those of the clients' connections.
+    pub clients: PortSet,
+}
+
+impl ShownPorts {
+    /// Reads the text that `to_string` makes.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let (own, clients) = text.split_once(':')?;
+        Some(Self {
+            own: own.parse().ok()?,
+            clients: PortSet::parse(clients)?,
+        })
+    }
+
+    /// Whether a connection from the proxy's machine may be the proxy's. Both ports are as the
+    /// store sees them. If the barrier's is not its own, something in between translates them all.
+    #[must_use]
+    pub fn may_cover(self, barrier_port: u16, client_port: u16) -> bool {
+        barrier_port != self.own || self.clients.may_contain(client_port)
+    }
+}
+
+impl std::fmt::Display for ShownPorts {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}:{}", self.own, self.clients)
     }
 }
 

@@ -47,7 +47,7 @@ mod tools;
 pub(crate) use barrier::BarrierSource;
 pub use barrier::{
     Announcement, Barrier, BarrierSettings, Barriers, MakeBarriers, PortSet, ProxyBarriers,
-    Unconfirmed,
+    ShownPorts, Unconfirmed,
 };
 pub use finding::InspectionFinding;
 pub use journal::{Journal, JournalIntents, Notes};

@@ -59,6 +59,16 @@ pub fn guard() -> std::io::Result<PathBuf> {
     built.clone().map_err(std::io::Error::other)
 }
 
+/// The library that brings that guard into the workers of subscriptions, as for [`tenure`].
+///
+/// # Errors
+/// When the build fails. The message has the compiler's output.
+pub fn guard_for_workers() -> std::io::Result<PathBuf> {
+    static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
+    let built = BUILT.get_or_init(|| library("guard-workers"));
+    built.clone().map_err(std::io::Error::other)
+}
+
 fn library(name: &str) -> Result<PathBuf, String> {
     // `cargo test` has built all other libraries in the usual profile, and `--package` would
     // compile libc again.
@@ -68,7 +78,7 @@ fn library(name: &str) -> Result<PathBuf, String> {
     } else {
         format!("--package=tenure-{name}")
     };
-    build(&format!("libtenure_{name}.so"), &target)
+    build(&format!("libtenure_{}.so", name.replace('-', "_")), &target)
 }
 
 fn build(name: &str, target: &str) -> Result<PathBuf, String> {

@@ -64,8 +64,11 @@ fn install_guard(directory: &Path) -> std::io::Result<()> {
     let library = directory.join("tenure_guard.so");
     std::fs::create_dir_all(directory)?;
     std::fs::copy(crate::cluster::binary::guard()?, &library)?;
-    let line = format!("session_preload_libraries = '{}'\n", library.display());
-    std::fs::write(directory.join("tenure_guard.conf"), line)
+    let for_workers = directory.join("libpqwalreceiver.so");
+    std::fs::copy(crate::cluster::binary::guard_for_workers()?, for_workers)?;
+    let lines = include_str!("../../../packaging/tenure_guard.conf");
+    let lines = lines.replace("/usr/lib/tenure", &directory.to_string_lossy());
+    std::fs::write(directory.join("tenure_guard.conf"), lines)
 }
 
 impl Postgres {

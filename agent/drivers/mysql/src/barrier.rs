@@ -6,14 +6,17 @@
 //! waits for `yes_tx` to grow. Commits wait in the order of the log, so a later acknowledgement
 //! covers the earlier ones. The agent's test writes see to it that one comes.
 
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::{
-    Barrier, BarrierSettings, Barriers, DriverFuture, SettingsError, Unconfirmed,
+    Barrier, BarrierSettings, Barriers, DriverFuture, PortSet, SettingsError, Unconfirmed,
 };
 use tenure_core::Endpoint;
+use tokio::net::TcpSocket;
 use tokio::time::{Instant, sleep};
 
 use crate::connection::{Connection, Connector};
@@ -33,6 +36,8 @@ pub(crate) fn barriers(table: toml::Table) -> Result<Barriers, SettingsError> {
             connection: None,
             started: None,
             proof: Proof::default(),
+            ports: PortSet::default(),
+            shown: Shown::Nothing,
         })
     }))
 }
@@ -56,27 +61,45 @@ impl Counts {
             acknowledged: count("_yes_tx")?,
         })
     }
+
+    /// Whether there is no sign of a release or of a reset since the earlier reading.
+    fn continues(self, earlier: Self) -> bool {
+        self.released == earlier.released && self.acknowledged >= earlier.acknowledged
+    }
 }
 
 /// Which of the released commits are known to be on a replica.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Proof {
-    /// The count of them all. It starts at 0, because a retry can find the row of any earlier one.
-    released: u64,
-    /// The first reading with the latest other count. `FLUSH STATUS` can also lower that.
+    /// The latest reading at which they all were.
+    proven: Counts,
+    /// The first reading since the latest change that is not proven.
     awaited: Option<Counts>,
+}
+
+impl Default for Proof {
+    /// A retry can find the row of any commit that was released before the proxy has started. And
+    /// `FLUSH STATUS` hides those, so only an acknowledgement since then gives a count of 0 a
+    /// meaning.
+    fn default() -> Self {
+        let proven = Counts {
+            released: 0,
+            acknowledged: 1,
+        };
+        Self {
+            proven,
+            awaited: None,
+        }
+    }
 }
 
 impl Proof {
     /// Whether this reading shows that the replicas have every commit that was confirmed before it.
     fn holds_at(&mut self, now: Counts) -> bool {
-        let is_same = |awaited: &Counts| {
-            awaited.released == now.released && awaited.acknowledged <= now.acknowledged
-        };
-        let holds = match self.awaited.filter(is_same) {
-            Some(awaited) => awaited.acknowledged < now.acknowledged,
-            None if self.awaited.is_none() && self.released == now.released => true,
-            None => {
+        let holds = match self.awaited {
+            None if now.continues(self.proven) => true,
+            Some(awaited) if now.continues(awaited) => awaited.acknowledged < now.acknowledged,
+            None | Some(_) => {
                 self.awaited = Some(now);
                 false
             }
@@ -88,7 +111,7 @@ impl Proof {
     }
 
     fn accept(&mut self, now: Counts) {
-        (self.released, self.awaited) = (now.released, None);
+        (self.proven, self.awaited) = (now, None);
     }
 }
 
@@ -98,6 +121,36 @@ struct Counters {
     /// When the process of the first barrier has started.
     started: Option<u64>,
     proof: Proof,
+    /// Those of the proxy's connections.
+    ports: PortSet,
+    shown: Shown,
+}
+
+/// What the present connection shows the primary's agent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Shown {
+    Nothing,
+    Ports(PortSet),
+    /// Something between the proxy and the primary translates the ports, so they would mislead.
+    Never,
+}
+
+/// Whether a socket of this machine has the port. The client library does not show its own.
+fn is_in_use(port: u16) -> bool {
+    let any = [
+        (
+            TcpSocket::new_v4(),
+            SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)),
+        ),
+        (
+            TcpSocket::new_v6(),
+            SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)),
+        ),
+    ];
+    any.into_iter().any(|(socket, address)| {
+        let bound = socket.and_then(|socket| socket.bind(address));
+        bound.is_err_and(|why| why.kind() == ErrorKind::AddrInUse)
+    })
 }
 
 async fn mode_of(connection: &mut Connection) -> Result<Row, Unconfirmed> {
@@ -123,12 +176,25 @@ impl Counters {
         }
         let opened = self.connector.open().await;
         let mut connection = opened.map_err(Unconfirmed::from)?;
-        let started = mode_of(&mut connection).await?.number("started");
-        let started = started.ok_or_else(unreadable)?;
+        let mode = mode_of(&mut connection).await?;
+        let started = mode.number("started").ok_or_else(unreadable)?;
+        self.shown = match mode.text("port").parse().is_ok_and(is_in_use) {
+            true => Shown::Nothing,
+            false => Shown::Never,
+        };
         match *self.started.get_or_insert(started) == started {
             true => Ok(connection),
             false => Err(Unconfirmed::Ended),
         }
+    }
+
+    async fn show(&mut self, connection: &mut Connection) -> Result<(), Unconfirmed> {
+        if ![Shown::Never, Shown::Ports(self.ports)].contains(&self.shown) {
+            let showing = sql::show_ports(self.ports);
+            connection.query(&showing, WITHIN).await?;
+            self.shown = Shown::Ports(self.ports);
+        }
+        Ok(())
     }
 
     /// The inner error leaves the connection usable.
@@ -169,6 +235,7 @@ impl Barrier for Counters {
         Box::pin(async {
             let query = sql::together(&[&sql::commit_counts(), &sql::require_binlog()]);
             let (mut connection, until) = (self.open().await?, Instant::now() + WITHIN);
+            self.show(&mut connection).await?;
             // While this call lasts, the proxy forwards requests, and any commit ends the wait.
             let mut found = self.look(&mut connection, &query).await?;
             while found.is_err() && Instant::now() < until {
@@ -178,6 +245,10 @@ impl Barrier for Counters {
             self.connection = Some(connection);
             found.map_err(|why| Unconfirmed::Lagging(why.to_owned()))
         })
+    }
+
+    fn show_ports(&mut self, ports: PortSet) {
+        self.ports = ports;
     }
 }
 
@@ -202,12 +273,29 @@ mod tests {
             (6, 14, false),
             (5, 0, false),
             (5, 1, true),
+            (0, 0, false),
+            (0, 7, true),
+            // A release and a reset come between two readings.
+            (0, 0, false),
+            (0, 0, false),
+            (0, 1, true),
         ] {
             let now = Counts {
                 released,
                 acknowledged,
             };
             assert_eq!(proof.holds_at(now), holds, "{now:?}");
+        }
+    }
+
+    #[test]
+    fn a_first_reading_without_a_release_needs_an_acknowledgement() {
+        for (acknowledged, holds) in [(0, false), (1, true)] {
+            let now = Counts {
+                released: 0,
+                acknowledged,
+            };
+            assert_eq!(Proof::default().holds_at(now), holds);
         }
     }
 }

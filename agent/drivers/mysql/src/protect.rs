@@ -1,6 +1,9 @@
 //! Gives the proxies of a MariaDB the account for their barriers, and names the clients that go
 //! past them. MySQL needs neither, because it ends no commit's wait for a `KILL`.
 
+use std::collections::BTreeSet;
+
+use parking_lot::Mutex;
 use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::{
     BarrierOffer, InspectionFinding, LentLogin, Protection, ProtectionStage,
@@ -11,13 +14,37 @@ use tenure_core::wording;
 use crate::connection::{Connection, Connector, wrong_password};
 use crate::facts::accounts::PROXY;
 use crate::facts::dialect::Dialect;
+use crate::facts::row::Row;
 use crate::inspect::WITHIN;
 use crate::settings::{Login, Settings};
 use crate::{machine, sql};
 
+/// How many clients a message has room for.
+const NAMED_MAX: usize = 3;
+
+/// The sessions that the latest round took for direct ones. A proxy shows a new port a little late,
+/// so a session from its machine is named only in its second round.
+#[derive(Default)]
+pub(crate) struct Suspects(Mutex<BTreeSet<u64>>);
+
+impl Suspects {
+    /// Notes the rows of [`sql::clients_past_proxies`], and returns the clients to name.
+    fn confirm<'a>(&self, rows: &'a [Row]) -> Vec<&'a str> {
+        let now = rows.iter().filter_map(|row| row.number("id")).collect();
+        let earlier = std::mem::replace(&mut *self.0.lock(), now);
+        let is_direct = |row: &&Row| {
+            !row.is_on("has_proxy") || row.number("id").is_some_and(|id| earlier.contains(&id))
+        };
+        let direct = rows.iter().filter(is_direct);
+        let clients = BTreeSet::from_iter(direct.map(|row| row.text("client")));
+        clients.into_iter().take(NAMED_MAX).collect()
+    }
+}
+
 pub(crate) async fn protect(
     settings: &Settings,
     connector: &Connector,
+    suspects: &Suspects,
     stage: ProtectionStage,
     access: &WriteAccess,
 ) -> Result<Protection, ConnectionError> {
@@ -31,7 +58,9 @@ pub(crate) async fn protect(
     let found = match (connection.dialect, stage.is_finalized) {
         (Dialect::MySql, _) => Ok(Protection::COMPLETE),
         (Dialect::MariaDb, false) => postpone(&mut connection).await,
-        (Dialect::MariaDb, true) => lend(settings, connector, &mut connection, access).await,
+        (Dialect::MariaDb, true) => {
+            lend(settings, connector, suspects, &mut connection, access).await
+        }
     };
     connection.close().await;
     found
@@ -58,6 +87,7 @@ async fn postpone(connection: &mut Connection) -> Result<Protection, ConnectionE
 async fn lend(
     settings: &Settings,
     connector: &Connector,
+    suspects: &Suspects,
     connection: &mut Connection,
     access: &WriteAccess,
 ) -> Result<Protection, ConnectionError> {
@@ -77,7 +107,7 @@ async fn lend(
     }
     let password = password.text();
     Ok(Protection {
-        lacks: Vec::from_iter(clients_at_risk(settings, connection).await?),
+        lacks: Vec::from_iter(clients_at_risk(settings, suspects, connection).await?),
         barrier: BarrierOffer::Lent {
             driver: machine::DRIVER.to_owned(),
             login: LentLogin { username, password },
@@ -87,6 +117,7 @@ async fn lend(
 
 async fn clients_at_risk(
     settings: &Settings,
+    suspects: &Suspects,
     connection: &mut Connection,
 ) -> Result<Option<InspectionFinding>, ConnectionError> {
     if settings.accepts(Protection::ACCEPTED) || !is_relied_on(connection).await? {
@@ -94,7 +125,7 @@ async fn clients_at_risk(
     }
     let query = sql::clients_past_proxies(&settings.login.username);
     let rows = connection.query(&query, WITHIN).await?.concat();
-    let clients = Vec::from_iter(rows.iter().map(|row| row.text("client")));
+    let clients = suspects.confirm(&rows);
     Ok((!clients.is_empty()).then(|| {
         InspectionFinding::warning(format!(
             "after a KILL QUERY, a failover can lose a commit of {}, because no durable proxy checks it. Connect \

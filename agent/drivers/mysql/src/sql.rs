@@ -27,6 +27,7 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use tenure_agent::driver::InspectionFinding;
+use tenure_agent::driver::PortSet;
 use tenure_agent::driver::health::MARK;
 use tenure_agent::driver::net::host_and_port;
 use tenure_agent::driver::settings::{Secret, Tls};
@@ -501,31 +502,53 @@ pub(crate) fn require_binlog() -> Query {
     query("DO IF(0, BINLOG_GTID_POS(NULL, NULL), 0)")
 }
 
-/// When the process has started, and whether it takes writes that wait for a replica.
+/// When the process has started, whether it takes writes that wait for a replica, and which port it
+/// sees of this connection.
 pub(crate) fn commit_mode() -> Query {
     query(
         "SELECT CAST(UNIX_TIMESTAMP() - VARIABLE_VALUE AS SIGNED) AS started, @@GLOBAL.read_only AS read_only, \
-         @@GLOBAL.rpl_semi_sync_master_enabled AS waits FROM information_schema.GLOBAL_STATUS \
-         WHERE VARIABLE_NAME = 'UPTIME'",
+         @@GLOBAL.rpl_semi_sync_master_enabled AS waits, (SELECT SUBSTRING_INDEX(HOST, ':', -1) \
+         FROM information_schema.PROCESSLIST WHERE ID = CONNECTION_ID()) AS port \
+         FROM information_schema.GLOBAL_STATUS WHERE VARIABLE_NAME = 'UPTIME'",
     )
 }
 
-/// The clients that may write, and connect from another machine, on which no durable proxy runs.
+/// Takes a named lock for each bit of the set, and last one that says that the set is whole. Other
+/// sessions can see nothing else that an account without privileges may change.
+pub(crate) fn show_ports(ports: PortSet) -> Query {
+    let lock =
+        |ending: &str| format!("GET_LOCK(CONCAT('{PROXY}:', CONNECTION_ID(), '{ending}'), 0)");
+    let bits = (0..PortSet::BITS).filter(|bit| ports.may_contain(*bit));
+    let locks = Vec::from_iter(bits.map(|bit| lock(&format!(":{bit}"))).chain([lock("")]));
+    query(format!("DO RELEASE_ALL_LOCKS(), {}", locks.join(", ")))
+}
+
+/// The sessions that may write, and for which no durable proxy [shows a port](show_ports). One at
+/// the server's own loopback address counts as an operator's, unless a proxy connects from there.
 ///
 /// Needs `PROCESS`, and `SELECT` on `mysql.*`.
 pub(crate) fn clients_past_proxies(agent: &str) -> Query {
-    let (agent, host) = (literal(agent), "REGEXP_REPLACE(HOST, ':[0-9]+$', '')");
+    let (agent, machine) = (
+        literal(agent),
+        "REGEXP_REPLACE(HOST, ':[0-9]+$', '') AS machine",
+    );
     let writes = "'Y' IN (Insert_priv, Update_priv, Delete_priv, Execute_priv)";
+    let (lock, bits) = (
+        format!("IS_USED_LOCK(CONCAT('{PROXY}:', proxy.ID"),
+        PortSet::BITS,
+    );
     query(format!(
-        "SELECT DISTINCT CONCAT(USER, '@', {host}) AS client FROM information_schema.PROCESSLIST \
-         WHERE USER NOT LIKE 'tenure-%' AND USER <> {agent} AND COMMAND NOT LIKE 'Binlog%' \
-         AND {host} NOT IN ('', 'localhost', '127.0.0.1', '::1') \
-         AND {host} NOT IN (SELECT {host} FROM information_schema.PROCESSLIST WHERE USER = '{PROXY}') \
+        "SELECT session.ID AS id, CONCAT(USER, '@', machine) AS client, COUNT(proxy.ID) > 0 AS has_proxy \
+         FROM (SELECT ID, USER, {machine}, SUBSTRING_INDEX(HOST, ':', -1) AS port FROM information_schema.PROCESSLIST \
+         WHERE USER NOT LIKE 'tenure-%' AND USER <> {agent} AND COMMAND NOT LIKE 'Binlog%' AND HOST REGEXP ':[0-9]+$' \
          AND BINARY USER IN (SELECT BINARY User FROM mysql.user WHERE {writes} \
          UNION SELECT BINARY User FROM mysql.db WHERE {writes} UNION SELECT BINARY User FROM mysql.roles_mapping \
          UNION SELECT BINARY User FROM mysql.procs_priv \
-         UNION SELECT BINARY User FROM mysql.tables_priv WHERE CONCAT(Table_priv, Column_priv) REGEXP 'Insert|Update|Delete') \
-         ORDER BY 1 LIMIT 3"
+         UNION SELECT BINARY User FROM mysql.tables_priv WHERE CONCAT(Table_priv, Column_priv) REGEXP 'Insert|Update|Delete')) session \
+         LEFT JOIN (SELECT DISTINCT ID, {machine} FROM information_schema.PROCESSLIST WHERE USER = '{PROXY}') proxy USING (machine) \
+         GROUP BY session.ID, USER, machine, port \
+         HAVING IF(has_proxy, NOT MAX({lock})) IS NULL OR {lock}, ':', CAST(port AS UNSIGNED) % {bits})) IS NOT NULL), \
+         machine NOT IN ('localhost', '127.0.0.1', '::1'))"
     ))
 }
 

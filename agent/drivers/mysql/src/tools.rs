@@ -26,6 +26,7 @@ struct Tools {
     settings: Settings,
     /// It remembers the server's process, because the search for that is slow.
     own: Connector,
+    suspects: protect::Suspects,
 }
 
 pub(crate) fn make(
@@ -39,6 +40,7 @@ pub(crate) fn make(
         instance,
         settings,
         own,
+        suspects: protect::Suspects::default(),
     }))
 }
 
@@ -86,7 +88,13 @@ impl OperatorTools for Tools {
         stage: ProtectionStage,
         access: &'a WriteAccess,
     ) -> DriverFuture<'a, Result<Protection, ConnectionError>> {
-        Box::pin(protect::protect(&self.settings, &self.own, stage, access))
+        Box::pin(protect::protect(
+            &self.settings,
+            &self.own,
+            &self.suspects,
+            stage,
+            access,
+        ))
     }
 
     fn is_covered_by<'a>(

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::{
-    Barrier, BarrierSettings, Barriers, DriverFuture, SettingsError, Unconfirmed,
+    Barrier, BarrierSettings, Barriers, DriverFuture, PortSet, SettingsError, Unconfirmed,
 };
 use tenure_core::Endpoint;
 use tokio::time::timeout;
@@ -36,6 +36,7 @@ pub(crate) fn barriers(table: toml::Table) -> Result<Barriers, SettingsError> {
             bound_to: None,
             session: None,
             waiting: None,
+            ports: PortSet::default(),
         })
     }))
 }
@@ -55,6 +56,7 @@ struct Commit {
     /// A commit that has outlasted its call. The server keeps such a session even if it is closed,
     /// so a new one for each attempt would use up its connections.
     waiting: Option<DriverFuture<'static, (Open, Result<bool, Error>)>>,
+    ports: PortSet,
 }
 
 fn unconfirmed(error: &Error) -> Unconfirmed {
@@ -111,12 +113,16 @@ impl Barrier for Commit {
         Box::pin(async {
             // An earlier commit covers only earlier answers.
             self.finish().await?;
-            let open = self.open().await?;
-            self.waiting = Some(Box::pin(async {
-                let outcome = open.connection.test_write().await;
+            let (open, ports) = (self.open().await?, self.ports);
+            self.waiting = Some(Box::pin(async move {
+                let outcome = open.connection.barrier(ports).await;
                 (open, outcome)
             }));
             self.finish().await
         })
+    }
+
+    fn show_ports(&mut self, ports: PortSet) {
+        self.ports = ports;
     }
 }

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tenure_agent::driver::net::{Address, ConnectionError, Denial, PortOwner};
 use tenure_agent::driver::settings::Tls;
+use tenure_agent::driver::{PortSet, ShownPorts};
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Endpoint;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -24,7 +25,7 @@ use crate::facts::history::History;
 use crate::facts::snapshot::{Retention, Server, Snapshot, Status, WalEnd};
 use crate::facts::wal::Lsn;
 use crate::settings::{DATABASE, Login, Settings};
-use crate::sql::{self, Query, Statement};
+use crate::sql::{self, Query, Statement, protection};
 
 /// The major versions that the driver knows.
 const VERSIONS: std::ops::RangeInclusive<u32> = 15..=18;
@@ -178,13 +179,14 @@ impl Connector {
             owner.check(&self.endpoint, until).await?;
         }
         let stream = address.connect(until).await?;
+        let port = stream.local_addr().map_or(0, |own| own.port());
         within(self.answer_within, async {
             match &self.tls {
                 Some(tls) => {
-                    self.log_in(secure(stream, tls, address.host).await?, session)
+                    self.log_in(secure(stream, tls, address.host).await?, port, session)
                         .await
                 }
-                None => self.log_in(stream, session).await,
+                None => self.log_in(stream, port, session).await,
             }
         })
         .await
@@ -193,6 +195,7 @@ impl Connector {
     async fn log_in(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        port: u16,
         session: Session,
     ) -> Result<Connection, Error> {
         let (name, options): (_, &[&str]) = match session {
@@ -235,6 +238,7 @@ impl Connector {
         });
         Ok(Connection {
             client,
+            port,
             task,
             has_warned,
             within: self.answer_within,
@@ -281,6 +285,8 @@ pub(crate) enum Depth {
 /// One session. Drop it after a timeout, or if a call was cancelled.
 pub(crate) struct Connection {
     client: Client,
+    /// Its source port.
+    port: u16,
     /// Reads and writes the socket. Dropping the set closes that.
     task: JoinSet<()>,
     has_warned: Arc<AtomicBool>,
@@ -358,8 +364,19 @@ impl Connection {
 
     /// Commits, and returns whether the standbys have that commit. It has no time limit.
     pub(crate) async fn test_write(&self) -> Result<bool, Error> {
+        self.commit(sql::TEST_WRITE).await
+    }
+
+    /// The same, for a proxy whose connections come from these ports.
+    pub(crate) async fn barrier(&self, clients: PortSet) -> Result<bool, Error> {
+        let own = self.port;
+        self.commit(&protection::barrier(ShownPorts { own, clients }))
+            .await
+    }
+
+    async fn commit(&self, statement: &str) -> Result<bool, Error> {
         self.has_warned.store(false, Ordering::SeqCst);
-        self.client.batch_execute(sql::TEST_WRITE).await?;
+        self.client.batch_execute(statement).await?;
         // A commit whose wait is cancelled succeeds, with nothing but a warning.
         Ok(!self.has_warned.load(Ordering::SeqCst))
     }

@@ -13,6 +13,7 @@
 
 mod magic;
 mod server;
+mod settings;
 mod signals;
 
 use std::ffi::{CStr, c_char, c_int, c_void};
@@ -30,7 +31,7 @@ static NEXT_HOOK: OnceLock<UtilityHook> = OnceLock::new();
 /// The server calls this once in each session.
 #[unsafe(no_mangle)]
 pub extern "C" fn _PG_init() {
-    if !VERSIONS.contains(&server::major_version()) {
+    if !VERSIONS.contains(&settings::major_version()) {
         return;
     }
     // SAFETY: a session has one thread, and both functions have the types that the server expects.
@@ -40,6 +41,22 @@ pub extern "C" fn _PG_init() {
         server::ProcessUtility_hook = Some(before_utility);
         server::RegisterXactCallback(on_transaction_event, null_mut());
     }
+}
+
+/// Waits until the standbys have all of the server's WAL. A subscription's worker begins by
+/// confirming to its publisher what its predecessor has committed, and that one may have been ended
+/// in its wait, such as by a crash of the server.
+#[unsafe(no_mangle)]
+pub extern "C" fn tenure_wait_for_standbys() {
+    if !VERSIONS.contains(&settings::major_version()) {
+        return;
+    }
+    // SAFETY: workers run only on a primary, and the server's own commits wait in the same way.
+    signals::without_cancel(|| unsafe {
+        server::InterruptHoldoffCount += 1;
+        server::SyncRepWaitForLSN(server::GetFlushRecPtr(null_mut()), false);
+        server::InterruptHoldoffCount -= 1;
+    });
 }
 
 extern "C" fn on_transaction_event(event: c_int, _: *mut c_void) {

@@ -1,11 +1,12 @@
 //! The block by which a server checks that a library was built for it. A mismatch would refuse
-//! every login, so the guard fills it in from the server that asks.
+//! every login, so it is filled in from the server that asks. The library for the workers has this
+//! file too.
 
 use std::ffi::c_int;
 use std::mem::offset_of;
 use std::sync::OnceLock;
 
-use crate::server;
+use crate::settings;
 
 /// `Pg_magic_struct`, in `fmgr.h`.
 #[repr(C)]
@@ -27,7 +28,7 @@ impl Magic {
         const PRODUCT: &[u8] = b"PostgreSQL";
         let mut product = [0; 32];
         product[..PRODUCT.len()].copy_from_slice(PRODUCT);
-        let major = server::major_version();
+        let major = settings::major_version();
         let length = match major {
             ..15 => offset_of!(Self, product),
             15..18 => offset_of!(Self, description),
@@ -36,9 +37,9 @@ impl Magic {
         Self {
             length: c_int::try_from(length).unwrap_or(0),
             version: major * 100,
-            function_arguments_max: server::number(c"max_function_args"),
-            index_keys_max: server::number(c"max_index_keys"),
-            name_bytes: server::number(c"max_identifier_length") + 1,
+            function_arguments_max: settings::number(c"max_function_args"),
+            index_keys_max: settings::number(c"max_index_keys"),
+            name_bytes: settings::number(c"max_identifier_length") + 1,
             passes_float8_by_value: c_int::from(size_of::<usize>() == 8),
             product,
             description: [0; 2],

@@ -2,6 +2,8 @@
 
 use std::ffi::{CStr, c_char, c_int, c_void};
 
+use crate::settings::with_setting;
+
 // The values of `XactEvent`, in `access/xact.h`.
 pub(crate) const COMMITTED: c_int = 0;
 pub(crate) const ABORTED: c_int = 2;
@@ -27,6 +29,8 @@ unsafe extern "C" {
     pub(crate) static mut QueryCancelPending: c_int;
     /// The handler of `SIGTERM` sets this.
     pub(crate) static mut ProcDiePending: c_int;
+    /// While this is above 0, the server acts on neither flag.
+    pub(crate) static mut InterruptHoldoffCount: u32;
 
     pub(crate) fn RegisterXactCallback(callback: extern "C" fn(c_int, *mut c_void), _: *mut c_void);
     pub(crate) fn CreateCommandTag(statement: *mut c_void) -> c_int;
@@ -42,7 +46,8 @@ unsafe extern "C" {
         completion: *mut c_void,
     );
     safe fn GetTopTransactionIdIfAny() -> u32;
-    fn GetConfigOption(name: *const c_char, may_lack: bool, restricts: bool) -> *const c_char;
+    pub(crate) fn GetFlushRecPtr(timeline: *mut u32) -> u64;
+    pub(crate) fn SyncRepWaitForLSN(position: u64, is_commit: bool);
 }
 
 /// Whether the present transaction has an id. Only then does its commit wait.
@@ -55,25 +60,4 @@ pub(crate) fn commits_wait() -> bool {
     let is_remote = |level: &CStr| level != c"off" && level != c"local";
     with_setting(c"synchronous_standby_names", |names| !names.is_empty())
         && with_setting(c"synchronous_commit", is_remote)
-}
-
-pub(crate) fn major_version() -> c_int {
-    number(c"server_version_num") / 10_000
-}
-
-/// The value of a setting. 0 if it is no number.
-pub(crate) fn number(name: &CStr) -> c_int {
-    let parse = |text: &CStr| text.to_str().ok()?.parse().ok();
-    with_setting(name, parse).unwrap_or(0)
-}
-
-fn with_setting<T>(name: &CStr, read: impl FnOnce(&CStr) -> T) -> T {
-    // SAFETY: the result is null, or a text that lasts until the next call.
-    unsafe {
-        let value = GetConfigOption(name.as_ptr(), true, false);
-        match value.is_null() {
-            true => read(c""),
-            false => read(CStr::from_ptr(value)),
-        }
-    }
 }

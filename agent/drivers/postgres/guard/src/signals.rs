@@ -8,10 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::server::{self, ProcDiePending, QueryCancelPending};
 
+const BOTH: [c_int; 2] = [libc::SIGINT, libc::SIGTERM];
+
 static ARE_HELD: AtomicBool = AtomicBool::new(false);
 
 pub(crate) fn hold() {
-    mask(libc::SIG_BLOCK);
+    mask(libc::SIG_BLOCK, &BOTH);
     ARE_HELD.store(true, Ordering::Relaxed);
     // A signal that has arrived just before would end the wait too.
     take_back(&raw mut QueryCancelPending, libc::SIGINT);
@@ -22,7 +24,7 @@ pub(crate) fn release() {
     if !ARE_HELD.swap(false, Ordering::Relaxed) {
         return;
     }
-    mask(libc::SIG_UNBLOCK);
+    mask(libc::SIG_UNBLOCK, &BOTH);
     let is_cancelled = &raw mut QueryCancelPending;
     // The wait would have used the request up. Left pending, it could turn the answer to a commit
     // that has succeeded into an error, and the client would write twice.
@@ -32,6 +34,14 @@ pub(crate) fn release() {
             is_cancelled.write_volatile(0);
         }
     }
+}
+
+/// Holds back only a cancel, after which the process would go on as if the wait had succeeded.
+pub(crate) fn without_cancel(wait: impl FnOnce()) {
+    mask(libc::SIG_BLOCK, &[libc::SIGINT]);
+    take_back(&raw mut QueryCancelPending, libc::SIGINT);
+    wait();
+    mask(libc::SIG_UNBLOCK, &[libc::SIGINT]);
 }
 
 /// Turns the flag that a signal's handler has set into a pending signal again.
@@ -45,13 +55,14 @@ fn take_back(flag: *mut c_int, signal: c_int) {
     }
 }
 
-fn mask(how: c_int) {
+fn mask(how: c_int, which: &[c_int]) {
     let mut signals = MaybeUninit::<libc::sigset_t>::uninit();
     // SAFETY: `sigemptyset` initializes the set.
     unsafe {
         libc::sigemptyset(signals.as_mut_ptr());
-        libc::sigaddset(signals.as_mut_ptr(), libc::SIGINT);
-        libc::sigaddset(signals.as_mut_ptr(), libc::SIGTERM);
+        for signal in which {
+            libc::sigaddset(signals.as_mut_ptr(), *signal);
+        }
         libc::sigprocmask(how, signals.as_ptr(), null_mut());
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::Deserialize;
+use tenure_agent::driver::ShownPorts;
 use tenure_core::wording;
 
 /// How many names a message has room for.
@@ -73,6 +74,7 @@ pub(crate) struct Sessions {
     /// Every session from before this time was past its login.
     pub(crate) covered_until: String,
     pub(crate) unguarded: Vec<ClientSession>,
+    barriers: Vec<BarrierSession>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -81,14 +83,37 @@ pub(crate) struct ClientSession {
     user: String,
     /// None for a Unix socket.
     address: Option<String>,
-    /// Whether a durable proxy connects from the same address.
-    has_proxy: bool,
+    port: Option<u16>,
+    /// Whether a proxy may not have shown its port yet.
+    is_new: bool,
+}
+
+/// The session of a durable proxy's barriers.
+#[derive(Debug, Deserialize)]
+struct BarrierSession {
+    address: String,
+    port: u16,
+    /// Empty if the proxy or the server does not show them.
+    ports: String,
+}
+
+impl BarrierSession {
+    fn may_cover(&self, session: &ClientSession) -> bool {
+        let shown = ShownPorts::parse(&self.ports).zip(session.port);
+        session.address.as_ref() == Some(&self.address)
+            && (session.is_new
+                || shown.is_none_or(|(shown, port)| shown.may_cover(self.port, port)))
+    }
 }
 
 impl Sessions {
     /// Names those that neither the guard nor a durable proxy protects.
     pub(crate) fn unprotected(&self) -> Option<String> {
-        let all = Vec::from_iter(self.unguarded.iter().filter(|session| !session.has_proxy));
+        let is_direct = |session: &&ClientSession| {
+            let mut barriers = self.barriers.iter();
+            !barriers.any(|barrier| barrier.may_cover(session))
+        };
+        let all = Vec::from_iter(self.unguarded.iter().filter(is_direct));
         let client = |session: &&ClientSession| {
             let address = session.address.as_deref().unwrap_or("local");
             format!("{}@{address}", session.user)

@@ -1,9 +1,13 @@
 //! The statements with which no commit succeeds before a standby has it.
 
-use super::{OTHER, Query, Statement, literal, shell};
+use tenure_agent::driver::ShownPorts;
+
+use super::{OTHER, Query, Statement, TEST_WRITE, literal, shell};
 
 /// The name of the guard's library, and of the file that loads it, without their endings.
 const GUARD: &str = "tenure_guard";
+/// The library that the workers of subscriptions load in place of the server's own.
+const FOR_WORKERS: &str = "libpqwalreceiver";
 /// The account that the agent lends to the proxies.
 pub(crate) const BARRIER_USER: &str = "tenure_barrier";
 /// A setting of the agent's role, followed by a subscription's id, has the operator's own value.
@@ -46,41 +50,81 @@ pub(crate) fn safeguards(guard_dir: Option<&str>) -> Query {
     ))
 }
 
+/// A proxy's barrier. The server shows the latest statement of each session, and so the ports.
+pub(crate) fn barrier(ports: ShownPorts) -> String {
+    format!("{TEST_WRITE} -- {ports}")
+}
+
 /// The sessions of applications that are past their login.
 const CLIENTS: &str =
     "FROM pg_stat_activity a WHERE backend_type = 'client backend' AND state IS NOT NULL
     AND usename <> current_user AND backend_start < now() - interval '1 second'";
 
-/// Reads a [`Sessions`](crate::facts::safeguards::Sessions). Only a process's own map of its memory
-/// shows whether it has the guard. `since` leaves out those that an earlier answer has covered.
+/// The main workers of the subscriptions that wait for standbys, once they have their connection.
+const WORKERS: &str = "FROM pg_stat_subscription JOIN pg_subscription ON oid = subid JOIN pg_stat_activity USING (pid)
+    WHERE relid IS NULL AND received_lsn IS NOT NULL AND lower(subsynccommit) IN ('on', 'true', 'yes', '1', 'remote_apply')";
+
+/// Only a process's own map of its memory shows whether it has the guard.
+fn lacks_guard() -> String {
+    format!(
+        "(SELECT length(map) > 0 AND position('{GUARD}' IN map) = 0
+        FROM pg_read_binary_file('/proc/' || pid || '/maps', 0, 1048576, true) map)"
+    )
+}
+
+/// Reads a [`Sessions`](crate::facts::safeguards::Sessions). `since` leaves out those that an
+/// earlier answer has covered.
 pub(crate) fn unprotected_sessions(loads_guard: bool, since: Option<&str>) -> Query {
-    let since = since.map_or("'-infinity'".to_owned(), literal);
-    let lacks_guard = match loads_guard {
-        true => format!(
-            "CASE WHEN backend_start < {since} THEN false ELSE (SELECT length(map) > 0 AND position('{GUARD}' IN map) = 0
-                FROM pg_read_binary_file('/proc/' || pid || '/maps', 0, 1048576, true) map) END"
-        ),
+    let (since, lacks_guard) = (
+        since.map_or("'-infinity'".to_owned(), literal),
+        lacks_guard(),
+    );
+    let is_bare = match loads_guard {
+        true => format!("CASE WHEN backend_start < {since} THEN false ELSE {lacks_guard} END"),
         false => "true".to_owned(),
     };
     Query(format!(
-        "WITH client AS MATERIALIZED (SELECT * {CLIENTS}),
-            bare AS (SELECT * FROM client WHERE application_name <> '{OTHER}' AND {lacks_guard})
+        "WITH client AS MATERIALIZED (SELECT * {CLIENTS})
         SELECT json_build_object(
         'covered_until', now() - interval '1 minute',
         'unguarded', (SELECT coalesce(json_agg(json_build_object(
-                'pid', pid, 'user', usename, 'address', host(client_addr),
-                'has_proxy', EXISTS (SELECT FROM pg_stat_activity barrier WHERE barrier.client_addr = bare.client_addr
-                    AND barrier.application_name = '{OTHER}' AND barrier.usename <> current_user))), '[]')
-            FROM bare))::text"
+                'pid', pid, 'user', usename, 'address', host(client_addr), 'port', nullif(client_port, -1),
+                'is_new', backend_start > now() - interval '3 seconds')), '[]')
+            FROM client WHERE application_name <> '{OTHER}' AND {is_bare}),
+        'barriers', (SELECT coalesce(json_agg(json_build_object(
+                'address', host(client_addr), 'port', client_port, 'ports', split_part(query, ' -- ', 2))), '[]')
+            FROM pg_stat_activity
+            WHERE application_name = '{OTHER}' AND usename <> current_user AND client_addr IS NOT NULL))::text"
     ))
 }
 
-/// Loads the guard into this session alone. A library that fails here would refuse every login.
-pub(crate) fn try_guard(guard_dir: &str) -> Statement {
-    Statement(format!(
-        "LOAD {}",
-        literal(&format!("{guard_dir}/{GUARD}.so"))
+/// Lists the subscriptions whose workers lack the guard.
+pub(crate) fn unguarded_subscriptions() -> Query {
+    Query(format!(
+        "WITH worker AS MATERIALIZED (SELECT pid, pg_subscription.subname {WORKERS})
+        SELECT coalesce(json_agg(subname), '[]')::text FROM worker WHERE {}",
+        lacks_guard()
     ))
+}
+
+/// Ends the workers that have started before the server was given the guard. Their successors get
+/// it, and first wait for the standbys.
+pub(crate) fn renew_workers(guard_dir: &str) -> Statement {
+    Statement(format!(
+        "WITH worker AS MATERIALIZED (SELECT pid {WORKERS} AND backend_start < pg_conf_load_time()
+            AND starts_with(current_setting('dynamic_library_path'), {}))
+        SELECT pg_terminate_backend(pid) FROM worker WHERE {}",
+        literal(&format!("{guard_dir}:")),
+        lacks_guard()
+    ))
+}
+
+/// Loads the libraries into this session alone. One that fails here would refuse every login, or
+/// stop the replication.
+pub(crate) fn try_guard(guard_dir: &str) -> Statement {
+    let [guard, for_workers] =
+        [GUARD, FOR_WORKERS].map(|name| literal(&format!("{guard_dir}/{name}.so")));
+    Statement(format!("LOAD {guard}; LOAD {for_workers}"))
 }
 
 fn quoted_for_shell(word: &str) -> String {

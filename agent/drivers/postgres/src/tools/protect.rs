@@ -67,10 +67,15 @@ impl Round<'_> {
         }
         if is_relied_on {
             self.keep_subscriptions(&found).await?;
-            let lack = self.sessions_at_risk(&found, obstacle).await?;
+            let lacks = [
+                self.subscriptions_at_risk(&found, obstacle.as_deref())
+                    .await?,
+                self.sessions_at_risk(&found, obstacle).await?,
+            ];
+            let lacks = lacks.into_iter().flatten();
             protection
                 .lacks
-                .extend(lack.map(InspectionFinding::warning));
+                .extend(lacks.map(InspectionFinding::warning));
         }
         Ok(protection)
     }
@@ -158,6 +163,34 @@ impl Round<'_> {
             tracing::info!(subscription = %name, "{what}");
         }
         Ok(())
+    }
+
+    async fn subscriptions_at_risk(
+        &self,
+        found: &Safeguards,
+        obstacle: Option<&str>,
+    ) -> Result<Option<String>, Error> {
+        if found.subscriptions.is_empty() {
+            return Ok(None);
+        }
+        let query = protection::unguarded_subscriptions();
+        let names: Vec<String> = self.connection.ask(&query).await?;
+        if names.is_empty() {
+            return Ok(None);
+        }
+        if let Some(directory) = &self.settings.guard_dir {
+            let renewing = protection::renew_workers(directory);
+            self.connection.change(&renewing, self.access).await?;
+        }
+        let why = obstacle
+            .unwrap_or("the worker is older than the guard, or you set dynamic_library_path");
+        Ok((!self.settings.accepts(Protection::ACCEPTED)).then(|| {
+            format!(
+                "a failover can lose a row of the subscription {} if somebody ends its worker, which lacks the commit \
+                 guard, because {why}. Change that if this lasts",
+                wording::listed(&names)
+            )
+        }))
     }
 
     async fn sessions_at_risk(

@@ -24,7 +24,7 @@ use tenure_agent::driver::net::{ConnectionError, Denial, host_and_port};
 use tenure_agent::driver::settings::{Tls, TlsSettings, typed};
 use tenure_agent::driver::{
     Announcement, Barrier, Barriers, DriverFuture, PortSet, PrimaryId, Sessions, SettingsError,
-    Unconfirmed,
+    ShownPorts, Unconfirmed,
 };
 use tenure_core::Endpoint;
 use tenure_core::store::Acks;
@@ -39,7 +39,7 @@ use crate::facts::info::{Process, Replication};
 use crate::facts::members::clients;
 use crate::facts::{FENCED, acks};
 use crate::read::acknowledgers::Acknowledgers;
-use crate::read::bypass::ProxyName;
+use crate::read::bypass::barrier_name;
 use crate::settings::{Renamed, login};
 
 /// How long `WAIT` waits. The proxy then sends another barrier.
@@ -223,11 +223,11 @@ impl Message {
             .and(self.acknowledgers.listing())
             .and(commands::info("server"));
         if let Some(ports) = self.ports.take() {
-            let name = ProxyName {
-                own_port: warm.connection.port,
-                ports,
+            let shown = ShownPorts {
+                own: warm.connection.port,
+                clients: ports,
             };
-            full.push(commands::name_connection(&name.to_string()));
+            full.push(commands::name_connection(&barrier_name(shown)));
         }
         let answers = warm.connection.signal(&full).await.map_err(unanswered)?;
         let result = self.judge(&answers, instances);

@@ -6,12 +6,11 @@
 //! Tenure itself has sent, and while the proxies have clients too, it has `short_connections.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::time::Duration;
 
 use redis::Value;
-use tenure_agent::driver::PortSet;
 use tenure_agent::driver::health::Every;
+use tenure_agent::driver::{PortSet, ShownPorts};
 
 use super::short_connections::{Sample, ShortConnections};
 use crate::commands::{self, BARRIER_NAME};
@@ -36,29 +35,12 @@ const USUAL_WRITES: [&str; 12] = [
 ];
 
 /// The name of a barrier's connection.
-pub(crate) struct ProxyName {
-    /// If Redis sees another port, something in between translates all ports.
-    pub(crate) own_port: u16,
-    pub(crate) ports: PortSet,
+pub(crate) fn barrier_name(ports: ShownPorts) -> String {
+    format!("{BARRIER_NAME}:{ports}")
 }
 
-impl fmt::Display for ProxyName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{BARRIER_NAME}:{}:{}", self.own_port, self.ports)
-    }
-}
-
-impl ProxyName {
-    fn parse(name: &str) -> Option<Self> {
-        let (own_port, ports) = name
-            .strip_prefix(BARRIER_NAME)?
-            .strip_prefix(':')?
-            .split_once(':')?;
-        Some(Self {
-            own_port: own_port.parse().ok()?,
-            ports: PortSet::parse(ports)?,
-        })
-    }
+fn shown_in(name: &str) -> Option<ShownPorts> {
+    ShownPorts::parse(name.strip_prefix(BARRIER_NAME)?.strip_prefix(':')?)
 }
 
 /// How often the primary has run commands of these kinds.
@@ -169,13 +151,12 @@ impl Bypass {
         let proxies = Vec::from_iter(
             clients
                 .iter()
-                .filter_map(|client| Some((client, ProxyName::parse(&client.name)?))),
+                .filter_map(|client| Some((client, shown_in(&client.name)?))),
         );
         let is_proxied = |host: &str, port: u16| {
-            proxies.iter().any(|(barrier, name)| {
-                barrier.host == host
-                    && (barrier.port != name.own_port || name.ports.may_contain(port))
-            })
+            proxies
+                .iter()
+                .any(|(barrier, shown)| barrier.host == host && shown.may_cover(barrier.port, port))
         };
         let accepted = grown(|counts| counts.connections);
         let direct = sample.map(|sample| {
@@ -209,7 +190,7 @@ impl Bypass {
         }
         let are_proxies_idle = proxies
             .iter()
-            .all(|(_, name)| name.ports == PortSet::default());
+            .all(|(_, shown)| shown.clients == PortSet::default());
         let is_unexplained = have_written && !have_waited && are_proxies_idle;
         self.unexplained = if is_unexplained {
             self.unexplained.saturating_add(1)
@@ -285,8 +266,13 @@ mod tests {
     fn only_direct_writers_without_wait_are_named() {
         let mut ports = PortSet::default();
         ports.insert(40_002);
-        let proxy =
-            |own_port| format!("id=1 addr=a:40000 name={}\n", ProxyName { own_port, ports });
+        let proxy = |own| {
+            let name = barrier_name(ShownPorts {
+                own,
+                clients: ports,
+            });
+            format!("id=1 addr=a:40000 name={name}\n")
+        };
         let client = |address: &str, command: &str| {
             format!("id=2 addr={address} age=9 idle=0 cmd={command}\n")
         };
