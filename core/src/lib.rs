@@ -61,6 +61,7 @@ mod receipt;
 mod record;
 pub mod recovery;
 mod reject;
+mod report;
 mod rules;
 mod runbook;
 mod self_tests;

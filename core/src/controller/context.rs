@@ -26,7 +26,7 @@ pub struct ServerContext {
 
 /// The time of one step, and the replicated state at that time.
 #[derive(Clone, Copy)]
-pub(super) struct Context<'a> {
+pub(crate) struct Context<'a> {
     pub server: ServerContext,
     pub now: Moment,
     pub wall: Timestamp,

@@ -1,6 +1,6 @@
 //! Inputs and outputs of the controller.
 
-use crate::decision::{Activity, Blocker, Fact, Notice, Replica};
+use crate::decision::{Blocker, Notice};
 use crate::{
     Command, Epoch, Grant, Heartbeat, Member, Moment, NodeId, NodeRef, Note, Outcome, ServerId,
     ServiceName,
@@ -174,50 +174,4 @@ pub struct Moved {
     pub to: NodeId,
     /// The epoch of the new primary. Its receipt has the details.
     pub epoch: Epoch,
-}
-
-/// What the leader knows about one service, and what it has decided.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Explanation {
-    /// What the leader does, or why it does nothing.
-    pub decision: Result<Activity, Blocker>,
-    /// The facts behind the decision.
-    pub facts: Vec<Fact>,
-}
-
-/// What the leader would decide about one service.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Forecast {
-    /// The service that the forecast is for.
-    pub service: ServiceName,
-    /// The node that would take over, or why the service would take no writes.
-    pub decision: Result<NodeId, Blocker>,
-    /// The facts behind the decision.
-    pub facts: Vec<Fact>,
-    /// How long the service would take no writes, in milliseconds: at best, and at worst. None when
-    /// no instance would take over by itself.
-    pub outage_ms: Option<(u64, u64)>,
-}
-
-/// What monitoring asks the leader about a service with a primary.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ServiceForecast {
-    /// The decision if the primary's node were lost now, as in a [`Forecast`].
-    pub successor: Result<NodeId, Blocker>,
-    /// Why the leader does not act although something is wrong now.
-    pub blocked: Option<Blocker>,
-    /// The state of each replica.
-    pub replicas: Vec<Replica>,
-    /// Each replica's lag behind the primary, in units of position.
-    /// The leader omits silent replicas, and replicas with another history.
-    pub behind: Vec<(crate::NodeName, u64)>,
-}
-
-/// The evaluated state of one service.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ServiceHealth {
-    /// What is wrong.
-    pub findings: Vec<crate::Finding>,
-    /// The state of each replica. Empty if the service's kind has no primary.
-    pub replicas: Vec<Replica>,
 }

@@ -2,12 +2,13 @@
 //! grants.
 
 use super::{
-    Context, ControllerInput, ControllerOutput, OperatorRequest, TICK,
+    Context, ControllerInput, ControllerOutput, OperatorRequest,
     cluster::{AgentEvidence, Cluster, MemberState, Taken},
     copies::Copies,
     effects::{Effects, Proposal},
     reports::Reports,
-    service::{RETRY_AFTER, ServiceState, View},
+    service::{ServiceState, View},
+    times::{RETRY_AFTER, TICK},
 };
 use crate::{
     DesiredRole, Directive, Epoch, Grant, Heartbeat, HighWaterMark, Lifecycle, Member, Millis,
@@ -25,7 +26,7 @@ type Services = BTreeMap<ServiceName, ServiceState>;
 
 /// The leader's in-memory state. Each leadership begins with an empty one.
 #[derive(Debug, Clone)]
-pub(super) struct LeaderState {
+pub(crate) struct LeaderState {
     pub cluster: Cluster,
     pub services: Services,
     pub copies: Copies,

@@ -13,46 +13,41 @@
 //! | `service` | one service's leases, membership, failover and switchover | `cluster` |
 //! | `copies` | one service's repairs, moves and verification | `cluster` |
 //! | `reports` | which reports of instances are on their way into the log | `cluster` |
-//! | `patching` | nothing; it says when a patched node is back | `findings` |
-//! | `findings` | nothing; it gives the health of a service | `cluster` |
-//! | `summary` | nothing; it gives a service's row in the status | `findings` |
+//! | `patching` | nothing; it says when a patched node is back | `heard` |
+//! | `heard` | nothing; it gives the health of each instance | `cluster` |
+//! | `times` | the fixed delays and intervals of all parts | |
 //! | `effects` | all outputs, and the proposals without an outcome | |
 
-mod cluster;
+pub(crate) mod cluster;
 mod context;
 mod copies;
 mod effects;
-mod findings;
+pub(crate) mod heard;
 mod io;
-mod leader;
+pub(crate) mod leader;
 mod patching;
 mod reports;
-mod service;
-mod summary;
+pub(crate) mod service;
+pub(crate) mod times;
 
 pub(crate) use service::leases;
 
 pub use crate::decision::{Blocker, BlockerKind};
+pub use crate::report::{Explanation, Forecast, ServiceForecast, ServiceHealth};
 pub use cluster::Hearing;
 pub use context::ServerContext;
 pub use copies::{CopiesProgress, RebalanceProgress, RepairProgress, VerifyProgress};
-pub use io::{
-    ControllerInput, ControllerOutput, Explanation, Forecast, Moved, OperatorRequest,
-    ServiceForecast, ServiceHealth,
-};
+pub use io::{ControllerInput, ControllerOutput, Moved, OperatorRequest};
 
+use crate::controller::times::TICK;
 use crate::copies::ItemName;
 use crate::recovery::LeaderKey;
-use crate::summary::ServiceSummary;
-use crate::{Command, Millis, Moment, NodeId, Reject, ServerId, ServiceName, State, Timestamp};
-use context::Context;
+use crate::{Command, Moment, Reject, ServerId, ServiceName, State, Timestamp};
+pub(crate) use context::Context;
 use leader::LeaderState;
-use service::{ServiceState, View};
+use service::ServiceState;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// Interval between ticks.
-const TICK: Millis = Millis(20);
 
 /// The leader's half of the failover protocol.
 #[derive(Debug, Clone)]
@@ -60,7 +55,7 @@ pub struct Controller {
     server: ServerContext,
     voters: BTreeSet<ServerId>,
     key: Arc<dyn LeaderKey>,
-    leader: Option<LeaderState>,
+    pub(crate) leader: Option<LeaderState>,
 }
 
 impl Controller {
@@ -192,147 +187,6 @@ impl Controller {
         now.after(TICK)
     }
 
-    /// Explains what the leader does about a service, or why it does nothing. None when this server
-    /// does not lead.
-    #[must_use]
-    pub fn explain(
-        &self,
-        now: Moment,
-        wall: Timestamp,
-        state: &State,
-        service: &ServiceName,
-    ) -> Option<Explanation> {
-        let ctx = self.context(now, wall, state);
-        let leader = self.leader.as_ref()?;
-        let explained = read(leader, ctx, service, ServiceState::explain);
-        let service = service.clone();
-        Some(explained.unwrap_or(Explanation {
-            decision: Err(Blocker::NotThatKind { service }),
-            facts: Vec::new(),
-        }))
-    }
-
-    /// The health of a service of any kind: whether it serves now, and whether it would survive the
-    /// next fault. None when this server does not lead, or when the service does not exist.
-    #[must_use]
-    pub fn health(
-        &self,
-        now: Moment,
-        wall: Timestamp,
-        state: &State,
-        service: &ServiceName,
-    ) -> Option<ServiceHealth> {
-        let (ctx, leader) = (self.context(now, wall, state), self.leader.as_ref()?);
-        let mut health =
-            read(leader, ctx, service, ServiceState::health).unwrap_or_else(|| ServiceHealth {
-                findings: findings::of_proxies(ctx, &leader.cluster, service),
-                replicas: Vec::new(),
-            });
-        health
-            .findings
-            .extend(findings::Heard::of(ctx, &leader.cluster, service)?.findings());
-        Some(health)
-    }
-
-    /// The [health](Self::health) of a service and its summary, both from the same evidence.
-    #[must_use]
-    pub fn summarized_health(
-        &self,
-        now: Moment,
-        wall: Timestamp,
-        state: &State,
-        service: &ServiceName,
-    ) -> Option<(ServiceHealth, ServiceSummary)> {
-        let (ctx, leader) = (self.context(now, wall, state), self.leader.as_ref()?);
-        let health = self.health(now, wall, state, service)?;
-        let succession = read(leader, ctx, service, ServiceState::succession);
-        let summary = summary::of(ctx, &leader.cluster, service, &health, succession)?;
-        Some((health, summary))
-    }
-
-    /// What is wrong with the nodes and their agents. `answering` has the API addresses of the
-    /// servers that are up. None when this server does not lead.
-    #[must_use]
-    pub fn node_findings(
-        &self,
-        now: Moment,
-        wall: Timestamp,
-        state: &State,
-        answering: &[String],
-    ) -> Option<Vec<crate::Finding>> {
-        let (ctx, cluster) = (
-            self.context(now, wall, state),
-            &self.leader.as_ref()?.cluster,
-        );
-        let heard = cluster.hearing(ctx);
-        let unheard = heard.iter().flat_map(|hearing| hearing.findings(state));
-        Some(
-            unheard
-                .chain(
-                    cluster
-                        .witnesses
-                        .findings(ctx, cluster.lease.confirmed_at()),
-                )
-                .chain(cluster.old_agents.findings(ctx))
-                .chain(findings::of_agents(ctx, cluster, answering))
-                .collect(),
-        )
-    }
-
-    /// The nodes with proxies, by the version of their proxy process, which may be unknown. None
-    /// when this server does not lead.
-    #[must_use]
-    pub fn proxy_versions(
-        &self,
-        now: Moment,
-        wall: Timestamp,
-        state: &State,
-    ) -> Option<std::collections::BTreeMap<Option<crate::Note>, Vec<NodeId>>> {
-        let (ctx, leader) = (self.context(now, wall, state), self.leader.as_ref()?);
-        Some(findings::proxy_versions(ctx, &leader.cluster))
-    }
-
-    /// Forecasts the decision for each service that would lose its primary with these nodes, or a
-    /// replica that its writes need. The function that decides on real failovers also makes the
-    /// forecast. None when this server does not lead.
-    #[must_use]
-    pub fn what_if_lost(
-        &self,
-        now: Moment,
-        wall: Timestamp,
-        state: &State,
-        lost: &BTreeSet<NodeId>,
-    ) -> Option<Vec<Forecast>> {
-        let ctx = self.context(now, wall, state);
-        let leader = self.leader.as_ref()?;
-        let forecast = |service| {
-            read(leader, ctx, service, |state, view| {
-                state.forecast(view, lost)
-            })?
-        };
-        let affected = BTreeSet::from_iter(lost.iter().flat_map(|node| state.services_on(*node)));
-        Some(affected.into_iter().filter_map(forecast).collect())
-    }
-
-    /// What monitoring needs to know about one service. The cost does not grow with the other
-    /// services. None when this server does not lead, or when the service's kind has no primary.
-    #[must_use]
-    pub fn service_forecast(
-        &self,
-        now: Moment,
-        wall: Timestamp,
-        state: &State,
-        service: &ServiceName,
-    ) -> Option<ServiceForecast> {
-        let ctx = self.context(now, wall, state);
-        read(
-            self.leader.as_ref()?,
-            ctx,
-            service,
-            ServiceState::service_forecast,
-        )
-    }
-
     /// How many orders of a kind the storage nodes of a service's copies have. 0 when this server
     /// does not lead.
     #[must_use]
@@ -416,7 +270,7 @@ impl Controller {
         Some(())
     }
 
-    fn context<'a>(&'a self, now: Moment, wall: Timestamp, state: &'a State) -> Context<'a> {
+    pub fn context<'a>(&'a self, now: Moment, wall: Timestamp, state: &'a State) -> Context<'a> {
         Context {
             server: self.server,
             now,
@@ -426,18 +280,6 @@ impl Controller {
             key: &*self.key,
         }
     }
-}
-
-/// Queries a service's state machine. None if the service's kind has no primary.
-fn read<T>(
-    leader: &LeaderState,
-    ctx: Context<'_>,
-    service: &ServiceName,
-    question: impl FnOnce(&ServiceState, &View<'_>) -> T,
-) -> Option<T> {
-    let view = View::of(ctx, &leader.cluster, service)?;
-    let state = leader.services.get(service);
-    Some(question(state.unwrap_or(&ServiceState::default()), &view))
 }
 
 fn refuse(input: ControllerInput, out: &mut Vec<ControllerOutput>) {

@@ -7,14 +7,11 @@
 use super::{
     Context,
     cluster::Cluster,
-    findings::Heard,
+    heard::Heard,
     service::{View, has_its_place},
 };
-use crate::{Command, Lifecycle, Millis, Moment, NodeId, Note, Revision, ServiceName};
-
-/// How long a node must look well. An agent needs some seconds to notice a database that hangs or
-/// a proxy that has stopped, so its first reports still describe the time before the patch.
-const WELL_FOR: Millis = Millis(5_000);
+use crate::controller::times::PATCHED_WELL_FOR;
+use crate::{Command, Lifecycle, Moment, NodeId, Note, Revision, ServiceName};
 
 /// Since when the holder of the lock has looked well, and the revision of its record at that time.
 #[derive(Debug, Clone, Default)]
@@ -30,7 +27,7 @@ impl Return {
         }
         let earlier = earlier.filter(|(revision, _)| *revision == node.modified);
         let (_, since) = *self.0.insert(earlier.unwrap_or((node.modified, ctx.now)));
-        (ctx.now.since(since) >= WELL_FOR).then(|| Command::SetLifecycle {
+        (ctx.now.since(since) >= PATCHED_WELL_FOR).then(|| Command::SetLifecycle {
             node: node.id.into(),
             expected: node.modified,
             to: Lifecycle::Active,

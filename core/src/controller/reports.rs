@@ -6,15 +6,13 @@ use super::{
     effects::{Effects, Proposal},
     service::View,
 };
+use crate::controller::times::LOAD_EVERY;
 use crate::{
     Command, Health, Instance, InstanceFacts, Member, Millis, Moment, NodeId, Note, Report,
     ServiceName, limits::BATCH_COMMANDS_MAX,
 };
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Shortest interval between two log entries about an instance's load.
-const LOAD_EVERY: Millis = Millis(5_000);
 
 type InstanceKey = (ServiceName, NodeId);
 /// The lease and the heartbeat interval of each node.

@@ -4,12 +4,9 @@
 //! After a grant was lost, the leader therefore responds through a second server as well for 10 s.
 //! If that does not help, it tries the other servers in turn within those 10 s.
 
+use crate::controller::times::DETOUR_FOR;
 use crate::{Millis, Moment, ServerId};
 use std::collections::BTreeSet;
-
-/// How long the leader sends a member's grants through a second server too, after one grant was
-/// lost.
-const AVOIDED_FOR: Millis = Millis(10_000);
 
 /// The servers through which a member's grants have lately not arrived.
 #[derive(Debug, Clone, Default)]
@@ -26,11 +23,11 @@ impl Detour {
         self.avoided.contains(&server)
     }
 
-    /// Trusts all servers again once no grant has been lost for [`AVOIDED_FOR`].
+    /// Trusts all servers again once no grant has been lost for [`DETOUR_FOR`].
     pub fn expire(&mut self, now: Moment) {
         if self
             .since
-            .is_some_and(|since| now.since(since) >= AVOIDED_FOR)
+            .is_some_and(|since| now.since(since) >= DETOUR_FOR)
         {
             *self = Self::default();
         }

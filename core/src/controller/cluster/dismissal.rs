@@ -2,17 +2,11 @@
 
 use super::Cluster;
 use crate::controller::Context;
+use crate::controller::times::{
+    DISMISS_AFTER_EXIT, DISMISS_AFTER_SILENCE, DISMISS_WHILE_RESTRAINED,
+};
 use crate::{Command, Member, Millis, Moment, NodeRecord, Scope, ServiceName};
 use std::collections::BTreeMap;
-
-/// How long the node of a process that has ended stays. A supervisor may restart the process under
-/// the same name.
-const AFTER_EXIT: Millis = Millis(5_000);
-/// How long a silent node stays. Its process may only be cut off.
-const AFTER_SILENCE: Millis = Millis(300_000);
-/// How long a node stays that is drained, pinned or paused. A reboot must not undo the operator's
-/// decision.
-const WHILE_RESTRAINED: Millis = crate::access::DAY;
 
 /// When this leader first saw each ephemeral member in the log. One that has only just joined has
 /// sent no heartbeat yet.
@@ -58,9 +52,9 @@ impl Cluster {
             || ctx.state.pins().contains_key(&node.id)
             || ctx.paused(&Scope::Node(node.id)).is_some();
         let stays = match (is_restrained, has_ended) {
-            (true, _) => WHILE_RESTRAINED,
-            (false, true) => AFTER_EXIT,
-            (false, false) => AFTER_SILENCE,
+            (true, _) => DISMISS_WHILE_RESTRAINED,
+            (false, true) => DISMISS_AFTER_EXIT,
+            (false, false) => DISMISS_AFTER_SILENCE,
         };
         self.lease.silence(ctx, known).min(age) >= stays
     }

@@ -2,9 +2,10 @@
 
 use super::Cluster;
 use crate::controller::Context;
+use crate::controller::times::SECOND_AGENT_REPORTED_FOR;
 use crate::{
-    Command, Detail, Finding, Health, Incarnation, Lifecycle, Millis, NodeId, NodeRecord, Problem,
-    Reject, RejectCode, ServiceKind, Severity, State, Subject, decision::NodeProblem,
+    Command, Detail, Health, Incarnation, Lifecycle, Millis, NodeId, NodeRecord, Reject,
+    RejectCode, ServiceKind,
 };
 
 /// How recently the leader heard one node.
@@ -27,44 +28,6 @@ pub struct Hearing {
     /// this.
     pub has_lost_service: bool,
 }
-
-impl Hearing {
-    /// What is wrong with the node.
-    #[must_use]
-    pub fn problems(&self) -> Vec<NodeProblem> {
-        let silent = self.silent;
-        let lost = match (self.lost, self.known) {
-            (true, true) => Some(NodeProblem::Silent { silent }),
-            (true, false) => Some(NodeProblem::NeverHeard { silent }),
-            (false, _) => None,
-        };
-        let doubled = self.doubled.map(|ago| NodeProblem::SecondAgent { ago });
-        let unknown = self.has_lost_service.then_some(NodeProblem::LostService);
-        lost.into_iter().chain(doubled).chain(unknown).collect()
-    }
-
-    /// The node's troubles as findings. A silent node counts even if enough other nodes are left.
-    pub fn findings(&self, state: &State) -> impl Iterator<Item = Finding> {
-        let subject = || Subject::Node(state.named(self.node));
-        let most = state.automation().away_max;
-        let is_long = self.lost && most > Millis(0) && self.silent.0 >= most.0 / 4;
-        let away = (is_long && !state.pins().contains_key(&self.node))
-            .then(|| Problem::AwayLong(most).of(subject(), Severity::Warning));
-        let problems = self.problems().into_iter();
-        let found = problems.map(move |problem| {
-            let severity = if problem == NodeProblem::LostService {
-                Severity::Unknown
-            } else {
-                Severity::Warning
-            };
-            Problem::Unheard(problem).of(subject(), severity)
-        });
-        found.chain(away)
-    }
-}
-
-/// How long the leader reports a refused second agent.
-const DOUBLE_FRESH: Millis = Millis(60_000);
 
 impl Cluster {
     /// How recently this leader heard each node that ever had an agent.
@@ -96,7 +59,7 @@ impl Cluster {
                     .of_lost_services(ctx)
                     .any(|status| status.primary_state.writes_in().is_some())
             }),
-            doubled: doubled.filter(|ago| *ago < DOUBLE_FRESH),
+            doubled: doubled.filter(|ago| *ago < SECOND_AGENT_REPORTED_FOR),
         })
     }
 

@@ -34,16 +34,9 @@
 
 use super::members::MemberState;
 use crate::controller::Context;
+use crate::controller::times::{LEADER_STALLED, RELAY_FRESH, SESSIONS_CUT_AFTER};
 use crate::{LeaseLimit, Millis, Moment, NodeId, ServerId, lease};
 use std::collections::BTreeMap;
-
-/// A leader that handled no input for this long counts itself as stalled.
-const STALLED: Millis = Millis(200);
-/// After a stall of this length, members have lost their connections to this server. They need time
-/// to reconnect.
-const CUT_AFTER: Millis = Millis(1_000);
-/// How long another server's relay of heartbeats counts as up after its last message.
-const RELAY_FRESH: Millis = Millis(250);
 
 /// What a leader knows about its own quorum and its own stalls.
 #[derive(Debug, Clone)]
@@ -85,7 +78,7 @@ impl LeaderLease {
     /// connections, and has had no long stall since.
     pub fn has_followed_closely(&self) -> bool {
         self.leaderless_since < self.since
-            && self.listening.since(self.leaderless_since) < CUT_AFTER
+            && self.listening.since(self.leaderless_since) < SESSIONS_CUT_AFTER
     }
 
     pub fn quorum(&mut self, acked: Moment) {
@@ -106,7 +99,7 @@ impl LeaderLease {
     /// also gives members time to reconnect.
     pub fn count_stalls(&mut self, ctx: Context<'_>) {
         let before = std::mem::replace(&mut self.last_step, ctx.now);
-        let stalled = ctx.now.since(before) >= STALLED;
+        let stalled = ctx.now.since(before) >= LEADER_STALLED;
         if !stalled && self.may_grant(ctx) {
             self.deaf_since = None;
             return;
@@ -114,7 +107,7 @@ impl LeaderLease {
         let lasted = ctx.now.0.saturating_sub(before.0);
         self.deaf = self.deaf.saturating_add(lasted);
         let since = *self.deaf_since.get_or_insert(before);
-        if ctx.now.since(since) >= CUT_AFTER {
+        if ctx.now.since(since) >= SESSIONS_CUT_AFTER {
             self.listening = ctx.now;
         }
     }

@@ -7,13 +7,13 @@ mod eligibility;
 mod hearing;
 mod leader_lease;
 mod members;
-mod old_agents;
+pub(crate) mod old_agents;
 mod round_trip;
-mod witnesses;
+pub(crate) mod witnesses;
 
 pub use hearing::Hearing;
 pub(super) use members::{MemberState, Taken};
-pub(super) use witnesses::AgentEvidence;
+pub(crate) use witnesses::AgentEvidence;
 
 use super::Context;
 use crate::{Heartbeat, Member, Millis, Moment, NodeId, Revision, ServerId, Zone};
@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use witnesses::Witnesses;
 
 #[derive(Debug, Clone)]
-pub(super) struct Cluster {
+pub(crate) struct Cluster {
     pub term: u64,
     pub lease: LeaderLease,
     pub members: Members,

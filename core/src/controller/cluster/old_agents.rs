@@ -2,20 +2,18 @@
 //! directive that they do not know, so the leader treats them as silent, and says why.
 
 use crate::controller::Context;
-use crate::{Finding, Heartbeat, Millis, Moment, NodeId, Problem, Severity, Subject};
+use crate::controller::times::OLD_AGENT_REPORTED_FOR;
+use crate::{Heartbeat, Moment, NodeId};
 use std::collections::BTreeMap;
-
-/// How long the leader reports an old agent after its latest heartbeat.
-const REPORTED_FOR: Millis = Millis(60_000);
 
 /// The nodes whose latest heartbeat was refused for its version.
 #[derive(Debug, Clone, Default)]
-pub(in crate::controller) struct OldAgents(BTreeMap<NodeId, Refused>);
+pub(crate) struct OldAgents(pub BTreeMap<NodeId, Refused>);
 
 #[derive(Debug, Clone, Copy)]
-struct Refused {
+pub(crate) struct Refused {
     at: Moment,
-    supported: u32,
+    pub supported: u32,
 }
 
 impl OldAgents {
@@ -40,16 +38,7 @@ impl OldAgents {
     }
 
     pub fn sweep(&mut self, now: Moment) {
-        self.0.retain(|_, agent| now.since(agent.at) < REPORTED_FOR);
-    }
-
-    pub fn findings(&self, ctx: Context<'_>) -> impl Iterator<Item = Finding> {
-        self.0.iter().map(move |(node, refused)| {
-            let problem = Problem::AgentTooOld {
-                supported: refused.supported,
-                needed: ctx.state.settings().feature_level,
-            };
-            problem.of(Subject::Node(ctx.state.named(*node)), Severity::Warning)
-        })
+        self.0
+            .retain(|_, agent| now.since(agent.at) < OLD_AGENT_REPORTED_FOR);
     }
 }

@@ -2,24 +2,16 @@
 //! decides whom to ask for a promise, and when to take over. [`crate::recovery`] has the rules.
 
 use crate::controller::Context;
+use crate::controller::times::RESTORE_LISTENS_FOR;
 use crate::recovery::{
     AgentCounts, Allegiance, Assurances, Census, LED_FOR, LeaderContact, STALL_MAX,
 };
-use crate::{
-    Command, Era, Finding, Heartbeat, HighWaterMark, Millis, Moment, NodeId, NodeName, Problem,
-    Revision, Severity, Subject,
-};
+use crate::{Command, Era, Heartbeat, HighWaterMark, Moment, NodeId, NodeName, Revision};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// How long a restored leader listens for the agents that it does not expect. One of them may
-/// report a living leader.
-const LISTEN_FOR: Millis = Millis(2_000);
-/// The most witnesses, and the most silent nodes, that the status names.
-const NAMED_MAX: usize = 16;
 
 /// Why an agent gets no grant from this leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::controller) enum AgentEvidence {
+pub(crate) enum AgentEvidence {
     /// The agent hears the leader of another lineage.
     OtherLeader,
     /// The agent hears no leader, but stays with another lineage until an era above this one
@@ -36,12 +28,12 @@ pub(in crate::controller) enum AgentEvidence {
 /// The agents that know something which this leader's log does not. They get no grant, so they keep
 /// their evidence.
 #[derive(Debug, Clone)]
-pub(in crate::controller) struct Witnesses {
+pub(crate) struct Witnesses {
     /// The revision at the election. It covers every revision that an earlier leader has named.
     elected_at: Revision,
     since: Moment,
-    all: BTreeMap<NodeId, Witness>,
-    census: Census,
+    pub all: BTreeMap<NodeId, Witness>,
+    pub census: Census,
     /// The census at the latest sweep. It is not taken while all agents follow this log.
     counts: AgentCounts,
     has_heard_other_lineage: bool,
@@ -50,11 +42,11 @@ pub(in crate::controller) struct Witnesses {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Witness {
-    evidence: AgentEvidence,
-    contact: LeaderContact,
+pub(crate) struct Witness {
+    pub evidence: AgentEvidence,
+    pub contact: LeaderContact,
     /// When the leader first heard this evidence.
-    since: Moment,
+    pub since: Moment,
     /// When the agent last reported the leader of another lineage.
     led_at: Option<Moment>,
 }
@@ -237,49 +229,6 @@ impl Witnesses {
         let knows_nobody = ctx.state.servers().len() == 1
             && !nodes.any(|node| node.is_present() && node.member().has_joined());
         let awaits_all = self.counts.gone == 0 && self.counts.all > 0;
-        awaits_all || knows_nobody || ctx.now.since(self.since) >= LISTEN_FOR
-    }
-
-    /// What the recovery needs from an operator.
-    ///
-    /// A deposed leader hears of later terms too. So an agent shows that the log was set back only
-    /// if a quorum has confirmed this leader since, at `confirmed`.
-    pub fn findings(&self, ctx: Context<'_>, confirmed: Moment) -> Vec<Finding> {
-        let about = |node: NodeId| Subject::Node(ctx.state.named(node));
-        let finding = |(node, witness): (&NodeId, &Witness)| {
-            let (problem, severity) = match witness.evidence {
-                AgentEvidence::OtherLeader => (Problem::LedByOtherServers, Severity::Critical),
-                AgentEvidence::OtherLineage(era) => {
-                    (Problem::FollowsOtherRestore(era), Severity::Warning)
-                }
-                AgentEvidence::SetBack(era)
-                    if witness.since < confirmed && witness.contact == LeaderContact::Lost =>
-                {
-                    (Problem::RemembersMore(era), Severity::Critical)
-                }
-                AgentEvidence::SetBack(_) => return None,
-                AgentEvidence::Unproven(era) => (Problem::EraUnproven(era), Severity::Warning),
-                AgentEvidence::Returned => (Problem::GoneButRunning, Severity::Warning),
-            };
-            Some(problem.of(about(*node), severity))
-        };
-        let mut found = Vec::from_iter(self.all.iter().filter_map(finding).take(NAMED_MAX));
-        let nodes = || ctx.state.nodes().keys().copied();
-        let gone = nodes().filter(|node| {
-            ctx.state.is_declared_gone(*node)
-                && ctx.state.believes(*node)
-                && self.of(*node).is_none()
-        });
-        found.extend(gone.map(|node| Problem::DeclaredGone.of(about(node), Severity::Warning)));
-        if ctx.state.awaits_agents() {
-            let silent = nodes().filter(|node| {
-                ctx.state.expects_agent(*node)
-                    && !ctx.state.is_declared_gone(*node)
-                    && !self.census.has_heard(*node)
-            });
-            let silent = Vec::from_iter(silent.map(|node| ctx.name_of(node)).take(NAMED_MAX));
-            found.push(Problem::AwaitsAgents { silent }.of(Subject::Servers, Severity::Unknown));
-        }
-        found
+        awaits_all || knows_nobody || ctx.now.since(self.since) >= RESTORE_LISTENS_FOR
     }
 }

@@ -3,13 +3,8 @@
 //! Some services cannot fail over, and the leader retries them forever. If copies waited for every
 //! retry, lost copies would never be repaired. So copies wait for 1 s in every 5 s at most.
 
-use crate::{Millis, Moment};
-
-/// How long work on copies waits. A failover takes a fraction of this time once the primary counts
-/// as failed.
-const WAITS_FOR: Millis = Millis(1_000);
-/// Shortest time from the start of one wait to the start of the next.
-const AGAIN_AFTER: Millis = Millis(5_000);
+use crate::Moment;
+use crate::controller::times::{DEFER_AGAIN_AFTER, DEFER_COPIES_FOR};
 
 /// When copies last began to wait.
 #[derive(Debug, Clone, Copy, Default)]
@@ -19,8 +14,8 @@ impl Deferred {
     /// Whether copies wait now.
     pub(super) fn waits(&mut self, now: Moment, replacing: bool) -> bool {
         let recent = self.0.map(|began| now.since(began));
-        match recent.filter(|since| *since < AGAIN_AFTER) {
-            Some(since) => replacing && since < WAITS_FOR,
+        match recent.filter(|since| *since < DEFER_AGAIN_AFTER) {
+            Some(since) => replacing && since < DEFER_COPIES_FOR,
             None if replacing => {
                 self.0 = Some(now);
                 true

@@ -29,6 +29,7 @@ pub use progress::{CopiesProgress, RebalanceProgress, RepairProgress, VerifyProg
 use super::Context;
 use super::cluster::{Cluster, MemberState};
 use super::effects::{CopiesProposal, Effects, Proposal};
+use crate::controller::times::{IDLE_PLAN_EVERY, PLAN_EVERY};
 use crate::copies::rebalance::rebalance;
 use crate::copies::repair::{Cursor, Limits, NodeCondition, RepairPlan};
 use crate::copies::{
@@ -36,8 +37,8 @@ use crate::copies::{
     RebalanceStep, StorageNodeState, repair,
 };
 use crate::{
-    Command, CopiesPolicy, CopyOrder, Health, Lifecycle, Millis, Moment, NodeId, OrderKind,
-    Outcome, Presence, Scope, ServiceName,
+    Command, CopiesPolicy, CopyOrder, Health, Lifecycle, Moment, NodeId, OrderKind, Outcome,
+    Presence, Scope, ServiceName,
 };
 use deferred::Deferred;
 use orders::Orders;
@@ -45,9 +46,6 @@ use progress::Tally;
 use std::collections::{BTreeMap, BTreeSet};
 use verify::Verification;
 
-/// Shortest interval between two plans while there is work, and the interval while there is none.
-const PLAN_EVERY: Millis = Millis(50);
-const IDLE_EVERY: Millis = Millis(1_000);
 /// Most items that one plan looks at.
 const LOOK: u32 = 2_048;
 /// Most transfers at a time in the whole cluster.
@@ -184,7 +182,7 @@ impl CopiesState {
         let is_paused = scopes.iter().any(|scope| ctx.paused(scope).is_some());
         self.tally.paused = is_paused;
         if is_paused {
-            self.due = ctx.now.after(IDLE_EVERY);
+            self.due = ctx.now.after(IDLE_PLAN_EVERY);
             return self.give_up();
         }
         let limits = limits(catalog, self);
@@ -217,7 +215,7 @@ impl CopiesState {
         }
         self.plan = plan;
         let every = if is_idle && decided.is_empty() && !self.is_verifying() {
-            IDLE_EVERY
+            IDLE_PLAN_EVERY
         } else {
             PLAN_EVERY
         };

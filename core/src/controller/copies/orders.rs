@@ -1,16 +1,12 @@
 //! The orders of each node, as its grants carry them, and their progress.
 
 use crate::controller::effects::OrderKey;
+use crate::controller::times::{DELETE_AGAIN_AFTER, ORDER_STUCK_AFTER};
 use crate::copies::repair::{Assign, Transfer};
 use crate::copies::{ItemId, ItemName};
 use crate::limits::ORDERS_PER_GRANT_MAX;
-use crate::{CopyOrder, Endpoint, Millis, Moment, NodeId, OrderKind, OrderReport, Source};
+use crate::{CopyOrder, Endpoint, Moment, NodeId, OrderKind, OrderReport, Source};
 use std::collections::BTreeMap;
-
-/// An order without progress for this long counts as failed.
-const STUCK_AFTER: Millis = Millis(120_000);
-/// The delay before the leader retries a failed order to delete a copy.
-const REST: Millis = Millis(5_000);
 
 /// The state of an order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -228,12 +224,12 @@ fn bare(kind: OrderKind, item: ItemName, version: u64) -> CopyOrder {
 impl Ordered {
     /// Whether the order has made no progress for too long.
     pub(super) fn is_stuck(&self, now: Moment) -> bool {
-        self.stage == Stage::Open && now.since(self.moved_at) >= STUCK_AFTER
+        self.stage == Stage::Open && now.since(self.moved_at) >= ORDER_STUCK_AFTER
     }
 
     /// Leaves a failed order out of the grants for a while.
     pub(super) fn rest(&mut self, now: Moment) {
-        self.stage = Stage::Resting(now.after(REST));
+        self.stage = Stage::Resting(now.after(DELETE_AGAIN_AFTER));
     }
 
     /// Opens the order again once its pause is over. Returns whether it did.

@@ -1,14 +1,10 @@
 //! Progress of repair, rebalance and verification, as operators see it. Each new leader counts from
 //! zero.
 
+use crate::controller::times::{RATE_LASTS, RATE_WINDOW};
 use crate::copies::ItemName;
 use crate::copies::repair::Waiting;
 use crate::{Millis, Moment, NodeId};
-
-/// The period over which the copy rate is measured.
-const WINDOW: Millis = Millis(5_000);
-/// After this long without a copy, the rate counts as unknown.
-const RATE_LASTS: Millis = Millis(60_000);
 
 /// Progress of the work on the copies of one service.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,7 +100,7 @@ impl Tally {
         }
         self.bytes = self.bytes.saturating_add(bytes);
         let taken = now.since(self.begun);
-        if taken >= WINDOW {
+        if taken >= RATE_WINDOW {
             let bytes = self.bytes.saturating_mul(1_000);
             self.rate = bytes.checked_div(taken.0).unwrap_or_default();
             (self.begun, self.bytes, self.rated_at) = (now, 0, now);

@@ -3,6 +3,7 @@
 
 use super::orders::{Ordered, Stage};
 use super::{CopiesState, PER_ENTRY};
+use crate::controller::times::LOG_ORDERS_EVERY;
 use crate::controller::{
     Context,
     effects::{CopiesProposal, Effects, OrderKey},
@@ -11,10 +12,7 @@ use crate::copies::{
     Accepted, Catalog, Checked, CopiesCommand, CopiesRefusal, CopyState, OneCopy, Reported,
 };
 use crate::decision::Notice;
-use crate::{Millis, NodeId, OrderKind, OrderProgress, OrderReport, StorageNodeStatus, StoredCopy};
-
-/// Shortest interval between two log lines about reports without an order, or about failed orders.
-const NOTE_EVERY: Millis = Millis(10_000);
+use crate::{NodeId, OrderKind, OrderProgress, OrderReport, StorageNodeStatus, StoredCopy};
 
 /// Results that the leader will propose, at most as many as fit into one log entry.
 #[derive(Debug, Clone, Default)]
@@ -112,7 +110,7 @@ impl CopiesState {
     fn claim(&mut self, ctx: Context<'_>, node: NodeId, of: &OrderReport, effects: &mut Effects) {
         let says_done = matches!(of.progress, OrderProgress::Stored(_));
         let noted = self.tally.claimed_at;
-        if says_done && noted.is_none_or(|at| ctx.now.since(at) >= NOTE_EVERY) {
+        if says_done && noted.is_none_or(|at| ctx.now.since(at) >= LOG_ORDERS_EVERY) {
             self.tally.claimed_at = Some(ctx.now);
             let (item, version) = (of.item.clone(), of.version);
             effects.log(Notice::UnorderedCopy {
@@ -219,7 +217,7 @@ impl CopiesState {
         why: &str,
         effects: &mut Effects,
     ) {
-        if self.tally.may_note(ctx.now, NOTE_EVERY) {
+        if self.tally.may_note(ctx.now, LOG_ORDERS_EVERY) {
             effects.log(Notice::OrderFailed {
                 node: ctx.name_of(node),
                 item: key.item.clone(),

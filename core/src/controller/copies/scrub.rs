@@ -5,8 +5,9 @@
 //! A new leader forgets the doubts. It takes its place in the schedule from the wall clock, so
 //! elections do not keep the last items from being read.
 
-use super::{IDLE_EVERY, orders::Orders};
+use super::orders::Orders;
 use crate::controller::Context;
+use crate::controller::times::IDLE_PLAN_EVERY;
 use crate::copies::{Catalog, CopyState, ItemId, ItemName};
 use crate::{Incarnation, Millis, Moment, NodeId, OrderKind};
 use std::collections::{BTreeMap, BTreeSet};
@@ -131,7 +132,7 @@ impl Scrub {
                 .checked_rem(slots)
                 .unwrap_or_default();
             // Without the bound, the storage nodes would make up for a long pause at full speed.
-            *last = last.after(Millis(pace)).max(ago(IDLE_EVERY.0));
+            *last = last.after(Millis(pace)).max(ago(IDLE_PLAN_EVERY.0));
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::{
 
 /// Who wants the change of primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Initiator {
+pub(crate) enum Initiator {
     /// The leader acts by itself, so it gives no role to a paused node.
     Leader,
     /// An operator has asked for the change, or has taken the node out of service. Pauses do not
@@ -20,7 +20,7 @@ pub(super) enum Initiator {
 
 /// What an automatic failover would decide on, if the latest heartbeats were the answers to a
 /// survey.
-pub(super) fn from_heartbeats<'a>(view: &View<'a>, observed: &Observed) -> FailoverInput<'a> {
+pub(crate) fn from_heartbeats<'a>(view: &View<'a>, observed: &Observed) -> FailoverInput<'a> {
     input(view, observed, None, Initiator::Leader)
 }
 
@@ -78,7 +78,7 @@ pub(super) fn primary_position<'a>(
 
 /// Chooses a switchover's candidate. It must be in sync and linked, and its agent must not be about
 /// to stop. Then [`Candidate::rank`] and the name decide.
-pub(super) fn for_switchover(
+pub(crate) fn for_switchover(
     view: &View<'_>,
     named: Option<NodeId>,
     initiator: Initiator,

@@ -1,12 +1,11 @@
 //! Chooses the next primary among the candidates, by the rules that apply at this moment.
 
 use super::{View, candidates, observed::Observed};
+use crate::controller::times::CRASH_RECOVERY;
 use crate::decision::{Blocker, ProofGap};
+use crate::limits::CONSIDERED_MAX;
 use crate::planner::failover::{FailoverDecision, FailoverInput, choose};
-use crate::{Ground, Health, Millis, NodeId, Permission, limits::CONSIDERED_MAX};
-
-/// How long a store may take to start after a crash.
-const CRASH_RECOVERY: Millis = Millis(300_000);
+use crate::{Ground, Health, NodeId, Permission};
 
 /// Falls back on an [interim primary](super::replicas) if only that keeps the service from being
 /// blocked.
@@ -29,7 +28,7 @@ pub(super) fn choose_or_interim(
 }
 
 /// Chooses without an operator. A storm withdraws the mode's permission to lose writes.
-pub(super) fn choose_automatically(
+pub(crate) fn choose_automatically(
     view: &View<'_>,
     mut input: FailoverInput<'_>,
 ) -> Result<FailoverDecision, Blocker> {

@@ -10,13 +10,10 @@
 use super::failed::Failed;
 use super::observed::Observed;
 use super::{View, candidates, serving};
+use crate::controller::times::CUT_OFF_ASK_AFTER;
 use crate::decision::Evidence;
 use crate::planner::failover::choose;
-use crate::{Cause, Endpoint, Epoch, Health, Millis, Moment, NodeId, PrimaryState, Writes};
-
-/// The writes of every new primary fail until its replicas have attached. Probes would only delay
-/// that.
-const ASK_AFTER: Millis = Millis(300);
+use crate::{Cause, Endpoint, Epoch, Health, Moment, NodeId, PrimaryState, Writes};
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct CutOff {
@@ -43,7 +40,8 @@ impl CutOff {
         let needed = serving::acks_needed(view);
         let fails = needed > 0 && writes == Some(Writes::Failing);
         let failing_since = fails.then(|| self.failing_since.unwrap_or(view.now));
-        let has_lasted = failing_since.is_some_and(|since| view.now.since(since) >= ASK_AFTER);
+        let has_lasted =
+            failing_since.is_some_and(|since| view.now.since(since) >= CUT_OFF_ASK_AFTER);
         let decision = has_lasted.then(|| choose(&candidates::from_heartbeats(view, observed)));
         let successor = decision.and_then(Result::ok).map(|decision| decision.to);
         let keeping_up = view.others().filter(|node| keeps_up(view, *node));

@@ -1,16 +1,14 @@
 //! Directives: what each instance of a service should be. Nothing here changes any state.
 
 use super::{ServiceState, Stage, View, replicas, restraint, start};
+use crate::controller::times::QUIESCE_SPARE;
+use crate::decision::SwitchoverStep;
 use crate::store::Acks;
 use crate::{
-    Cause, DesiredRole, Directive, Epoch, InstanceRole, Member, Millis, NodeId, Pledger, Presence,
-    ReplicaKind, ServiceName, decision::SwitchoverStep,
+    Cause, DesiredRole, Directive, Epoch, InstanceRole, Member, NodeId, Pledger, Presence,
+    ReplicaKind, ServiceName,
 };
 use std::collections::BTreeMap;
-
-/// Extra time for which the primary holds its writes back, beyond the switchover's budget. Without
-/// it the primary could resume writes before the leader cancels the switchover.
-const QUIESCE_SPARE: Millis = Millis(500);
 
 impl ServiceState {
     pub(super) fn directive(&self, view: &View<'_>, member: Member) -> Directive {

@@ -5,7 +5,7 @@ use crate::{Cause, FenceProof, Moment};
 
 /// Complete evidence that a primary must be replaced.
 #[derive(Debug, Clone)]
-pub(super) struct Failed {
+pub(crate) struct Failed {
     pub cause: Cause,
     /// The primary's last sign of life.
     pub base: Moment,

@@ -16,15 +16,13 @@ use super::change::{Change, Promotion};
 use super::choice::{choose_after_failure, choose_or_interim};
 use super::observed::Observed;
 use super::{View, assessment, replicas};
+use crate::controller::times::NEEDED_ANSWER_WITHIN;
 use crate::controller::{TICK, effects::Effects};
 use crate::decision::{Blocker, Evidence};
 use crate::planner::failover::FailoverDecision;
 use crate::{
     Cause, FenceProof, InstanceStatus, Millis, Moment, NodeId, Permission, Phase, Presence,
 };
-
-/// How long a survey waits for a late answer if no instance is proven complete without that answer.
-const NEEDED_ANSWER_WITHIN: Millis = Millis(3_000);
 
 #[derive(Debug, Clone)]
 pub(super) struct Failover {

@@ -1,6 +1,7 @@
 //! The waiting times that keep a role from moving again and again.
 
 use super::View;
+use crate::controller::times::{CRASH_PAUSE_MAX, CRASHES_COUNT_FOR, FIRST_FLAP_PAUSE};
 use crate::counting::count;
 use crate::decision::Blocker;
 use crate::{Cause, Epoch, Millis, NodeId, Phase, Timestamp};
@@ -8,11 +9,6 @@ use crate::{Cause, Epoch, Millis, NodeId, Phase, Timestamp};
 /// From this many crashes on, the starts of a program are a second apart. Each further crash
 /// doubles that.
 const CRASHES_IN_A_LOOP: u32 = 5;
-const CRASH_PAUSE_MAX: Millis = Millis(15_000);
-const CRASHES_COUNT_FOR: Millis = Millis(120_000);
-
-/// The pause after the first failover of a series. Each further one doubles it.
-const FIRST_PAUSE: Millis = Millis(1_000);
 
 /// Spaces the automatic failovers of a series, so that a failure which follows the load does not
 /// move the role at full speed. The pause grows to `anti_flap` at most. A series ends with an
@@ -31,7 +27,7 @@ pub(super) fn anti_flap(view: &View<'_>) -> Result<(), Blocker> {
     let earlier = unreviewed.array_windows().take_while(|[later, earlier]| {
         later.stamp.0.abs_diff(earlier.stamp.0) < longest.plus(longest).0
     });
-    let pause = doubled(FIRST_PAUSE, count(earlier)).min(longest);
+    let pause = doubled(FIRST_FLAP_PAUSE, count(earlier)).min(longest);
     match window_left(view, latest.stamp, pause) {
         Millis(0) => Ok(()),
         left => Err(Blocker::AntiFlap {
@@ -73,7 +69,7 @@ pub(super) fn crash_loop(view: &View<'_>) -> Result<(), Blocker> {
     else {
         return Ok(());
     };
-    let pause = doubled(FIRST_PAUSE, doublings).min(CRASH_PAUSE_MAX);
+    let pause = doubled(FIRST_FLAP_PAUSE, doublings).min(CRASH_PAUSE_MAX);
     match window_left(view, *latest, pause) {
         Millis(0) => Ok(()),
         _ => Err(Blocker::CrashLoop {

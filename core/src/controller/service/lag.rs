@@ -12,12 +12,10 @@
 //! and rests on the recorded membership alone.
 
 use super::View;
+use crate::controller::times::MEASURE_LAG_EVERY;
 use crate::decision::Lag;
 use crate::{Epoch, InstanceStatus, Millis, Moment, NodeId, Position, TestWrite};
 use std::collections::BTreeMap;
-
-/// The interval between two measurements of a service.
-const EVERY: Millis = Millis(400);
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Lags {
@@ -89,7 +87,7 @@ impl Lags {
         if view.now < self.due || view.policy.stateless || !view.is_confirmed() {
             return;
         }
-        self.due = view.now.after(EVERY);
+        self.due = view.now.after(MEASURE_LAG_EVERY);
         self.replicas
             .retain(|node, _| view.others().any(|other| other == *node));
         if std::mem::replace(&mut self.epoch, view.assignment.epoch) != self.epoch {

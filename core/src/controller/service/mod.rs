@@ -19,37 +19,38 @@
 //! all its instances count as equally complete, the leader picks the first primary by itself. Each
 //! lease has its own epoch, even when the same node receives the next lease.
 
+mod activity;
 mod assessment;
-mod candidates;
+pub(crate) mod candidates;
 mod change;
-mod choice;
+pub(crate) mod choice;
 mod cut_off;
 mod directive;
-mod explain;
-mod failed;
+pub(crate) mod failed;
 mod failover;
+pub(crate) mod first;
 mod flapping;
 mod lag;
 pub(crate) mod leases;
 mod membership;
-mod observed;
-mod paths;
+pub(crate) mod observed;
 mod proposal;
 mod rebuild;
-mod replicas;
-mod restraint;
-mod roll_call;
-mod serving;
-mod start;
+pub(crate) mod replicas;
+pub(crate) mod restraint;
+pub(crate) mod roll_call;
+pub(crate) mod serving;
+pub(crate) mod start;
 mod switchover;
 mod view;
 
 pub(super) use replicas::has_its_place;
-pub(super) use view::View;
+pub(crate) use view::View;
 
 use super::{OperatorRequest, effects::Effects};
+use crate::controller::times::{PAUSE_AGAIN_AFTER, RETRY_AFTER};
 use crate::decision::{Blocker, BlockerKind, Notice, SwitchoverStep};
-use crate::{Cause, Directive, Member, Millis, Moment, NodeId, Outcome, Position, ServiceName};
+use crate::{Cause, Directive, Member, Moment, NodeId, Outcome, Position, ServiceName};
 use assessment::Assessment;
 use change::{Change, Unconfirmed};
 use cut_off::CutOff;
@@ -62,25 +63,20 @@ use roll_call::RollCall;
 use std::collections::BTreeMap;
 use switchover::Switchover;
 
-/// Delay before the leader retries after a blocker.
-pub(super) const RETRY_AFTER: Millis = Millis(500);
-/// Delay before a drain pauses the writes of a primary again that could not tell its position.
-const PAUSE_AGAIN_AFTER: Millis = Millis(60_000);
-
 /// The leader's state for one service.
 #[derive(Debug, Clone, Default)]
-pub(super) struct ServiceState {
-    stage: Stage,
+pub(crate) struct ServiceState {
+    pub stage: Stage,
     /// The outstanding leases, and what earlier heartbeats have shown.
-    observed: Observed,
+    pub observed: Observed,
     /// Whether the primary lacks replicas that another instance would have.
-    cut_off: CutOff,
+    pub cut_off: CutOff,
     /// Which instances are about to join or leave the in-sync set.
     members: Members,
     /// The orders to rebuild a replica that its agent has not answered yet.
     rebuilds: Vec<Rebuild>,
     /// The latest decision not to act, and when the leader made it.
-    blocked: Option<(Blocker, Moment)>,
+    pub blocked: Option<(Blocker, Moment)>,
     /// When the leader last cancelled a switchover. This is separate from `blocked`, which a later
     /// hold overwrites.
     aborted_at: Option<Moment>,
@@ -94,7 +90,7 @@ pub(super) struct ServiceState {
 
 /// The change of primary that is under way.
 #[derive(Debug, Clone, Default)]
-enum Stage {
+pub(crate) enum Stage {
     #[default]
     Steady,
     Failover(Failover),
@@ -292,7 +288,7 @@ impl ServiceState {
     /// Whether the latest switchover has failed for want of the primary's position, and the
     /// position is still unknown. A drain that tried again at once would keep the writes paused for
     /// most of the time.
-    fn would_pause_in_vain(&self, view: &View<'_>) -> bool {
+    pub fn would_pause_in_vain(&self, view: &View<'_>) -> bool {
         let Some((
             Blocker::SwitchoverTimedOut {
                 step: SwitchoverStep::Quiesce,

@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 const TRAIL_MAX: usize = 40;
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Observed {
+pub(crate) struct Observed {
     pub leases: OutstandingLeases,
     /// The primary's last known position.
     last: Option<LastPosition>,

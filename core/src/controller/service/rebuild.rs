@@ -4,12 +4,10 @@
 //! attach.
 
 use super::{View, replicas, serving, start::find};
+use crate::controller::times::REBUILD_ANSWERED_WITHIN;
 use crate::controller::{Moved, effects::Effects};
 use crate::decision::Blocker;
-use crate::{Millis, Moment, NodeId, NodeRef, Note};
-
-/// How long the leader waits for the agent, which may be in the middle of another request.
-const ANSWERED_WITHIN: Millis = Millis(5_000);
+use crate::{Moment, NodeId, NodeRef, Note};
 
 #[derive(Debug, Clone)]
 pub(super) struct Rebuild {
@@ -86,7 +84,7 @@ impl Rebuild {
             .and_then(|status| status.rebuild.as_ref());
         let refusal = match answer.filter(|answer| answer.order == self.order) {
             Some(answer) => answer.refusal.clone(),
-            None if view.now.since(self.since) < ANSWERED_WITHIN => return None,
+            None if view.now.since(self.since) < REBUILD_ANSWERED_WITHIN => return None,
             None => Some(Note::default()),
         };
         let node = view.ctx.name_of(self.replica);

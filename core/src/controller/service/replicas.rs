@@ -13,7 +13,7 @@
 
 use super::{View, observed::Observed};
 use crate::decision::{PassedOver, Replica, ReplicaState};
-use crate::{AckControl, CopyNeed, NodeId, OptOut, Problem};
+use crate::{AckControl, CopyNeed, NodeId, OptOut};
 
 pub(super) fn evaluate(view: &View<'_>, observed: &Observed, node: NodeId) -> Replica {
     let lag = observed.lags.of(view, node);
@@ -33,36 +33,20 @@ pub(super) fn evaluate(view: &View<'_>, observed: &Observed, node: NodeId) -> Re
     Replica { node, state, lag }
 }
 
-pub(super) fn all(view: &View<'_>, observed: &Observed) -> Vec<Replica> {
+pub(crate) fn all(view: &View<'_>, observed: &Observed) -> Vec<Replica> {
     view.others()
         .map(|node| evaluate(view, observed, node))
         .collect()
 }
 
 /// Whether a replica would acknowledge a write in time, also under the next primary.
-pub(super) fn acknowledges(view: &View<'_>, observed: &Observed, node: NodeId) -> bool {
+pub(crate) fn acknowledges(view: &View<'_>, observed: &Observed, node: NodeId) -> bool {
     let state = evaluate(view, observed, node).state;
     matches!(state, ReplicaState::InSync | ReplicaState::Syncing)
 }
 
-/// The problem of a running replica whose data are older than its operator has meant them to be.
-pub(super) fn lag_problem(view: &View<'_>, observed: &Observed, node: NodeId) -> Option<Problem> {
-    let status = view.status(node).filter(|status| status.has_process())?;
-    let (lag, limit) = (observed.lags.of(view, node), view.policy.max_lag());
-    let is_late = lag.received >= Some(limit)
-        || match status.report.facts.opt_out {
-            Some(OptOut::Delayed(by)) => lag.applied >= Some(limit.plus(by)),
-            Some(OptOut::PriorityZero) | None => observed.lags.is_over_limit(view, node),
-        };
-    is_late.then(|| Problem::ReplicaLags {
-        node: view.ctx.name_of(node),
-        lag,
-        limit,
-    })
-}
-
 /// The setting by which an operator keeps an instance from becoming primary.
-pub(super) fn opt_out(view: &View<'_>, node: NodeId) -> Option<PassedOver> {
+pub(crate) fn opt_out(view: &View<'_>, node: NodeId) -> Option<PassedOver> {
     match view.facts(node).and_then(|facts| facts.opt_out) {
         Some(OptOut::Delayed(by)) => Some(PassedOver::Delayed { by }),
         _ if view.instance(node)?.preference == 0 => Some(PassedOver::PreferenceZero),
@@ -73,7 +57,7 @@ pub(super) fn opt_out(view: &View<'_>, node: NodeId) -> Option<PassedOver> {
 
 /// Whether a replica should follow without acknowledging, because it must not take over or needs a
 /// full copy. It stays a member for as long as writes need it.
-pub(super) fn is_reader(view: &View<'_>, node: NodeId) -> bool {
+pub(crate) fn is_reader(view: &View<'_>, node: NodeId) -> bool {
     ack_control(view, node) == Some(AckControl::PerReplica)
         && (opt_out(view, node).is_some() || copy_need(view, node).is_some())
 }
@@ -119,13 +103,13 @@ pub(super) fn has_no_substitute(view: &View<'_>) -> bool {
         && crate::counting::count(view.others()) <= view.policy.wanted_acks()
 }
 
-pub(super) fn ack_control(view: &View<'_>, node: NodeId) -> Option<AckControl> {
+pub(crate) fn ack_control(view: &View<'_>, node: NodeId) -> Option<AckControl> {
     view.facts(node)?.ack_control
 }
 
 /// Whether the primary only passes its data on. An operator can let it serve by undoing the setting
 /// that forbids that.
-pub(super) fn has_interim_primary(view: &View<'_>) -> bool {
+pub(crate) fn has_interim_primary(view: &View<'_>) -> bool {
     let Some(primary) = view.primary_node().and_then(|node| view.instance(node)) else {
         return false;
     };

@@ -14,7 +14,7 @@ use crate::decision::Blocker;
 use crate::{NodeId, PinKind, Scope, Subject};
 
 /// Whether an automatic failover may begin now.
-pub(super) fn check(view: &View<'_>) -> Result<(), Blocker> {
+pub(crate) fn check(view: &View<'_>) -> Result<(), Blocker> {
     if !view.may_grant() {
         return Err(Blocker::NoQuorum);
     }
@@ -55,7 +55,7 @@ pub(super) fn not_leaving(view: &View<'_>) -> Result<(), Blocker> {
 ///
 /// A pause, a pin and `anti_flap` keep the role where it is. So a primary that has restarted goes
 /// on, if it has a ground of its own.
-pub(super) fn limit_after(view: &View<'_>, observed: &Observed) -> Result<Option<NodeId>, Blocker> {
+pub(crate) fn limit_after(view: &View<'_>, observed: &Observed) -> Result<Option<NodeId>, Blocker> {
     match check(view) {
         Err(
             held @ (Blocker::Paused { .. } | Blocker::PinnedUp { .. } | Blocker::AntiFlap { .. }),
@@ -74,7 +74,7 @@ pub(super) fn limit_after(view: &View<'_>, observed: &Observed) -> Result<Option
 /// Promises 1 and 11: an agent that has heard more than the log holds proves that the servers were
 /// set back. A promotion would then give an epoch out twice, and the instances with the latest data
 /// would overwrite them.
-pub(super) fn log_is_current(view: &View<'_>) -> Result<(), Blocker> {
+pub(crate) fn log_is_current(view: &View<'_>) -> Result<(), Blocker> {
     unless_deposed(view, later_epoch(view).and_then(|()| no_witness(view)))
 }
 

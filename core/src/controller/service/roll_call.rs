@@ -52,7 +52,7 @@ impl RollCall {
 
 /// Whether the service needs a roll call. One that an operator has added again may have a primary
 /// from a lost era.
-pub(super) fn is_due(view: &View<'_>) -> bool {
+pub(crate) fn is_due(view: &View<'_>) -> bool {
     let is_lost = || {
         let floor = Epoch(view.ctx.state.era().floor());
         let mut heard = view.nodes().filter_map(|node| view.status(node));
@@ -178,7 +178,7 @@ fn statuses<'a>(view: &'a View<'_>) -> impl Iterator<Item = (NodeId, &'a Instanc
 }
 
 /// Why the service has no known primary yet.
-pub(super) fn blocker(view: &View<'_>) -> Blocker {
+pub(crate) fn blocker(view: &View<'_>) -> Blocker {
     let being_recorded = || Blocker::RollCall {
         service: view.name.clone(),
         missing: Vec::new(),

@@ -5,7 +5,7 @@ use super::View;
 use crate::{Health, InstanceStatus, NodeId, Note, Presence, PrimaryState, Writes};
 
 /// What the heartbeats say about the writes of the assigned primary, and the agent's note.
-pub(super) fn writes(view: &View<'_>, primary: NodeId) -> (Writes, Note) {
+pub(crate) fn writes(view: &View<'_>, primary: NodeId) -> (Writes, Note) {
     // A service's longer lease delays its failover, but makes no old test write recent.
     let is_stale = view
         .primary()
@@ -75,6 +75,6 @@ fn may_be_linked(status: &InstanceStatus) -> bool {
 }
 
 /// How many replicas must have a write before the primary may confirm it.
-pub(super) fn acks_needed(view: &View<'_>) -> usize {
+pub(crate) fn acks_needed(view: &View<'_>) -> usize {
     usize::try_from(view.assignment.acks).unwrap_or(usize::MAX)
 }

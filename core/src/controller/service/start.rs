@@ -2,25 +2,18 @@
 //! request.
 
 use super::candidates::{self, Initiator};
-use super::change::{Change, OpenRequest, Promotion};
+use super::change::{Change, OpenRequest};
 use super::choice::choose_after_failure;
 use super::failed::Failed;
 use super::failover::Failover;
 use super::observed::Observed;
 use super::switchover::Switchover;
-use super::{Stage, View, assessment, flapping, restraint};
+use super::{Stage, View, assessment, first, flapping, restraint};
+use crate::controller::times::SWITCHOVER_TRIED;
 use crate::controller::{OperatorRequest, effects::Effects};
-use crate::counting::count;
 use crate::decision::{Blocker, Evidence, Notice, ProofGap};
 use crate::planner::failover::choose;
-use crate::planner::first::{Holding, check_first};
-use crate::{
-    Cause, Completeness, FenceProof, Millis, Moment, NodeId, NodeRef, Permission, Position,
-    Presence, Unmanaged,
-};
-
-/// For this long after a cancelled switchover, the leader replaces a stuck primary by a failover.
-const SWITCHOVER_TRIED: Millis = Millis(5_000);
+use crate::{Cause, Moment, NodeId, NodeRef, Permission};
 
 /// Replaces a primary that has failed. `aborted_at` is the time of the latest cancelled switchover.
 pub(super) fn on_failure(
@@ -114,13 +107,6 @@ pub(super) fn is_replaced_within_lease(view: &View<'_>, observed: &Observed) -> 
         && dry_run(view, observed, None).is_ok()
 }
 
-/// The node that becomes the first primary of a stateless service. With no data at stake, no
-/// operator has to name it.
-pub(super) fn first_of_stateless(view: &View<'_>, observed: &Observed) -> Result<NodeId, Blocker> {
-    restraint::check(view)?;
-    Ok(choose(&candidates::from_heartbeats(view, observed))?.to)
-}
-
 /// Begins what a service without a failure needs: its first primary, or a drain.
 pub(super) fn if_due(
     view: &View<'_>,
@@ -131,9 +117,9 @@ pub(super) fn if_due(
         return if_draining(view, effects);
     }
     // A blocker would delay the first instance that comes. `explain` gives the reason all the same.
-    let first = first_of_stateless(view, observed).ok();
-    first.map_or(Ok(Stage::Steady), |to| {
-        first_primary(view, Some(to), false, None, effects)
+    let chosen = first::of_stateless(view, observed).ok();
+    chosen.map_or(Ok(Stage::Steady), |to| {
+        first::promote(view, Some(to), false, None, effects)
     })
 }
 
@@ -147,7 +133,7 @@ pub(super) fn must_hand_over(view: &View<'_>) -> bool {
 
 /// Whether the primary must hand its role over, and an attempt to do so would begin a switchover
 /// now.
-pub(super) fn can_hand_over(view: &View<'_>) -> bool {
+pub(crate) fn can_hand_over(view: &View<'_>) -> bool {
     must_hand_over(view)
         && restraint::not_leaving(view).is_ok()
         && restraint::log_is_current(view).is_ok()
@@ -260,7 +246,7 @@ fn fail_over(
         request,
     } = order;
     let Some(primary) = view.assignment.primary else {
-        return first_primary(view, to, loss != Accepted::Nothing, Some(request), effects);
+        return first::promote(view, to, loss != Accepted::Nothing, Some(request), effects);
     };
     let alive_at = view.primary().and_then(|known| known.alive_at(view.name));
     let change = Change::new(
@@ -314,127 +300,6 @@ fn check_candidate(
         Ok(_) | Err(Blocker::NotProven { .. }) => Ok(()),
         Err(blocker) => Err(blocker),
     }
-}
-
-/// Promotes the first primary of a service. There is no old primary to fence.
-fn first_primary(
-    view: &View<'_>,
-    to: Option<NodeId>,
-    accept_loss: bool,
-    request: Option<OpenRequest>,
-    effects: &mut Effects,
-) -> Result<Stage, Blocker> {
-    let service = view.name.clone();
-    let to = to.ok_or(Blocker::FirstNotNamed { service })?;
-    // An agent sends heartbeats before it has registered its instance. The log would reject the
-    // promotion.
-    if view.ctx.state.instance(view.name, to).is_none() {
-        let (service, node) = (view.name.clone(), view.ctx.state.named(to));
-        return Err(Blocker::NoInstance { service, node });
-    }
-    let Some(known) = view.heard(to).filter(|_| view.is_running(to)) else {
-        let node = view.ctx.name_of(to);
-        return Err(Blocker::NotRunning { node });
-    };
-    let report = known.status(view.name).map(|status| &status.report);
-    if let Some(report) = report.filter(|report| !report.health.serves()) {
-        let (node, health, why) = (view.ctx.name_of(to), report.health, report.note.clone());
-        return Err(Blocker::FirstIsUnhealthy { node, health, why });
-    }
-    let checked = check_other_data(view, to);
-    let mut evidence = vec![Evidence::NoPrimaryYet];
-    match checked {
-        Err(_) if accept_loss => evidence.push(Evidence::Reseeded),
-        Ok(()) | Err(_) => checked?,
-    }
-    check_adoption(view, to, accept_loss)?;
-    check_recorded_epochs(view, to, accept_loss)?;
-    let promotion = Promotion {
-        to: known.member,
-        in_sync: [to].into(),
-        syncing: [].into(),
-        fence: FenceProof::Nobody,
-        completeness: Completeness::First,
-        evidence,
-        considered: Vec::new(),
-        old_primary: Position::Unknown,
-    };
-    let mut change = Change::new(Cause::First, known.member, view.now, request);
-    change.propose(view, promotion, effects);
-    Ok(Stage::Failover(Failover::new(change, Vec::new(), view.now)))
-}
-
-/// Holds the first promotion while another instance has, or may have, data that `to` lacks.
-fn check_other_data(view: &View<'_>, to: NodeId) -> Result<(), Blocker> {
-    let holding = |node: NodeId| match view.status(node) {
-        Some(status) if status.presence == Presence::Running => Holding::of(&status.report),
-        _ if view.has_reported(node) => Holding::Unknown,
-        Some(_) | None => Holding::Unreported,
-    };
-    let (name, first) = (view.ctx.name_of(to), holding(to));
-    let mut others = view
-        .nodes()
-        .filter(|node| *node != to && !view.policy.stateless);
-    others.try_for_each(|node| {
-        check_first((&name, &first), (&view.ctx.name_of(node), &holding(node)))
-    })
-}
-
-/// Holds the first promotion while it would disturb the replication that somebody has set up by
-/// hand.
-fn check_adoption(view: &View<'_>, to: NodeId, accept_loss: bool) -> Result<(), Blocker> {
-    let Some(Unmanaged {
-        attached, follows, ..
-    }) = view.facts(to).and_then(|facts| facts.unmanaged)
-    else {
-        return Ok(());
-    };
-    let node = view.ctx.name_of(to);
-    if follows && !accept_loss {
-        return Err(Blocker::FirstFollows { node });
-    }
-    // The new primary would cut all links to get rid of a replica that is no member yet, and then
-    // refuse writes.
-    let serves = |node: &NodeId| {
-        *node != to
-            && view
-                .status(*node)
-                .is_some_and(|status| status.report.health.serves())
-    };
-    let heard = count(
-        view.ctx
-            .state
-            .instances(view.name)
-            .map(|instance| instance.node)
-            .filter(serves),
-    );
-    match heard < view.policy.replicas.min(attached) {
-        true => Err(Blocker::FirstHasNonMembers {
-            node,
-            attached,
-            heard,
-        }),
-        false => Ok(()),
-    }
-}
-
-/// Holds the first promotion while the data record an epoch that this service has yet to reach.
-/// Positions name their history by the latest recorded epoch, so instances that diverge later would
-/// seem to share one history.
-fn check_recorded_epochs(view: &View<'_>, to: NodeId, accept_loss: bool) -> Result<(), Blocker> {
-    let first = view.ctx.state.epoch_after(view.assignment);
-    for node in std::iter::once(to).chain(view.nodes()) {
-        // A replica that has yet to receive the removal of those records would count as diverged,
-        // and be copied.
-        if let Some(found) = view.facts(node).and_then(|facts| facts.unmanaged)
-            && (node == to || !accept_loss)
-            && let Some(epoch) = found.recorded_epoch.filter(|epoch| *epoch >= first)
-        {
-            let node = view.ctx.name_of(node);
-            return Err(Blocker::FirstHasEpochs { node, epoch });
-        }
-    }
-    Ok(())
 }
 
 fn resolve(view: &View<'_>, node: Option<NodeRef>) -> Result<Option<NodeId>, Blocker> {

@@ -28,17 +28,12 @@ use super::{
 };
 use crate::controller::TICK;
 use crate::controller::effects::{Effects, Proposal};
+use crate::controller::times::{APPROACH_WITHIN, SURVEY_AGAIN_AFTER};
 use crate::decision::{Blocker, Evidence, SwitchoverStep};
 use crate::{
     Cause, Command, Completeness, Considered, FenceProof, InstanceStatus, Member, Millis, Moment,
     NodeId, Outcome, Phase, Position, Presence, PrimaryState,
 };
-
-/// How long a candidate may take to come close behind the primary. Writes continue during that
-/// time.
-const APPROACH: Millis = Millis(10_000);
-/// Pause between two surveys of a candidate that is still behind, while writes continue.
-const ASK_AGAIN_AFTER: Millis = Millis(50);
 
 #[derive(Debug, Clone)]
 pub(super) struct Switchover {
@@ -146,7 +141,10 @@ impl Switchover {
         // A stuck primary takes no writes, and a stateless one has none. There is nothing to wait
         // for.
         let (step, budget) = match goal_of(status).filter(|_| !is_stuck && !view.policy.stateless) {
-            Some(at) => (Step::Approach(Goal::new(at, view.now, effects)), APPROACH),
+            Some(at) => (
+                Step::Approach(Goal::new(at, view.now, effects)),
+                APPROACH_WITHIN,
+            ),
             None => (Step::CheckLog(LogCheck::Due), view.switchover_budget()),
         };
         Ok(Self {
@@ -356,7 +354,7 @@ impl Switchover {
     /// Starts a new survey if the candidate has answered that it is still behind.
     fn ask_again(&mut self, view: &View<'_>, effects: &mut Effects) {
         let (goal, pause) = match &mut self.step {
-            Step::Approach(goal) => (goal, ASK_AGAIN_AFTER),
+            Step::Approach(goal) => (goal, SURVEY_AGAIN_AFTER),
             Step::CatchUp(goal) | Step::Verify(goal) => (goal, Millis(0)),
             Step::CheckLog(_) | Step::Quiesce | Step::Fence | Step::WindDown => return,
         };

@@ -12,7 +12,7 @@ use crate::{
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The read-only data of a service with a primary, during one step.
-pub(in crate::controller) struct View<'a> {
+pub(crate) struct View<'a> {
     pub ctx: Context<'a>,
     pub now: Moment,
     pub cluster: &'a Cluster,

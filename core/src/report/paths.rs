@@ -1,7 +1,8 @@
 //! Judges what the agents' tests say about the paths of a service: between its instances, for
 //! pledges, from its proxies to its replicas, and to each instance's fence.
 
-use super::View;
+use crate::controller::service::View;
+use crate::report::proxies;
 use crate::{Fault, FaultKind, Millis, NodeId, Note, Problem};
 
 /// A test may have failed while the other end was down. Its agent has repeated it after this time.
@@ -50,7 +51,7 @@ pub(super) fn problems(view: &View<'_>) -> Vec<Problem> {
                 .filter_map(|fault| problem(view, node, fault)),
         );
     }
-    for (node, proxy) in crate::controller::findings::proxies(view.ctx, view.cluster, view.name) {
+    for (node, proxy) in proxies::of(view.ctx, view.cluster, view.name) {
         let replicas = view.others().filter_map(|other| view.instance(other));
         let missed = replicas.filter(|replica| {
             proxy.unreachable.contains(&replica.endpoint) && is_up_for_long(view, replica.node)

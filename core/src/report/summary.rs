@@ -1,10 +1,14 @@
 //! Fills in the summary of a service from the heartbeats that the leader hears now.
 
-use super::findings::{self, Heard};
-use super::{Context, ServiceHealth, cluster::Cluster};
+use crate::controller::Context;
+use crate::controller::cluster::Cluster;
+use crate::controller::heard::Heard;
+use crate::counting::count;
 use crate::decision::ReplicaState;
+use crate::report::primary::ServiceHealth;
+use crate::report::proxies;
 use crate::summary::{Duty, SUMMARY_NAMES_MAX, ServiceSummary, Survival};
-use crate::{Health, InstanceRole, NodeId, Policy, ServiceName, counting::count};
+use crate::{Health, InstanceRole, NodeId, Policy, ServiceName};
 
 /// What the leader expects of a service with a primary.
 pub(super) struct Succession {
@@ -71,7 +75,7 @@ pub(super) fn of(
         Survival::No
     };
 
-    let mut proxies = findings::proxies(ctx, cluster, name);
+    let mut proxies = proxies::of(ctx, cluster, name);
     proxies.retain(|(_, proxy)| proxy.role != InstanceRole::Replica);
     if !proxies.is_empty() {
         proxies.sort_by_key(|(_, proxy)| proxy.error.is_some());

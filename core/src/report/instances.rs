@@ -6,61 +6,21 @@
 //! | unknown | may or may not serve: the evidence is old or missing |
 //! | warning | serves, but needs a look, or would not survive the next fault |
 
-use super::{Context, cluster::Cluster};
+use crate::Severity::{Critical, Unknown, Warning};
+use crate::controller::Context;
+use crate::controller::heard::Heard;
+use crate::copies::Catalog;
+use crate::counting::count;
 use crate::{
-    FaultKind, Finding, Health, InstanceRole, InstanceStatus, NodeId, Note, PeersPolicy, Policy,
-    Problem, ProxyStatus, Service, ServiceKind, ServiceName,
-    Severity::{Critical, Unknown, Warning},
-    Subject, Zone,
-    copies::Catalog,
-    counting::count,
-    decision::Fact,
+    Finding, Health, InstanceStatus, NodeId, Note, PeersPolicy, Policy, Problem, ServiceKind,
+    ServiceName, Subject, Zone,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A health report names this many instances with trouble, and counts the rest.
-const NAMED_MAX: usize = 10;
-
-/// What the leader hears of one service's instances.
-pub(super) struct Heard<'a> {
-    ctx: Context<'a>,
-    service: &'a Service,
-    /// The status of each instance, in the order of the nodes' ids. None if no agent has reported
-    /// it lately.
-    statuses: Vec<(NodeId, Option<&'a InstanceStatus>)>,
-}
+pub(super) const NAMED_MAX: usize = 10;
 
 impl<'a> Heard<'a> {
-    pub fn of(ctx: Context<'a>, cluster: &'a Cluster, name: &ServiceName) -> Option<Self> {
-        let service = ctx.state.services().get(name)?;
-        let status = |node| {
-            let known = cluster.members.member(ctx.member(node)?)?;
-            // A peer or a slow service has a long lease, so that a pause moves nothing. The health
-            // must not wait for it.
-            let (lease, heartbeat) = ctx.tempo(known.is_fast);
-            let fresh = if known.is_fast {
-                lease.0
-            } else {
-                heartbeat.0.saturating_mul(3)
-            };
-            // A storage node is a part of its agent, and ends with it.
-            let has_ended = service.kind() == ServiceKind::Copies && known.has_hung_up();
-            known
-                .status(name)
-                .filter(|_| known.silent(ctx.now).0 < fresh && !has_ended)
-        };
-        let nodes = ctx
-            .state
-            .instances(name)
-            .filter(|instance| !ctx.state.has_left(instance))
-            .map(|instance| instance.node);
-        Some(Self {
-            ctx,
-            service,
-            statuses: nodes.map(|node| (node, status(node))).collect(),
-        })
-    }
-
     /// All findings, except those on the writes of a primary.
     pub fn findings(&self) -> Vec<Finding> {
         let mut found = match self.service.policy {
@@ -105,15 +65,6 @@ impl<'a> Heard<'a> {
         self.statuses
             .iter()
             .filter_map(|(node, status)| Some((*node, (*status)?)))
-    }
-
-    /// The health of the instance on a node.
-    pub fn health(&self, node: NodeId) -> Health {
-        let at = self.statuses.binary_search_by_key(&node, |(node, _)| *node);
-        match at.ok().and_then(|at| self.statuses.get(at)?.1) {
-            Some(status) => status.report.health,
-            None => self.ctx.state.unheard_health(&self.service.name, node),
-        }
     }
 
     /// How many instances on the chosen nodes serve, and how many more may serve.
@@ -323,109 +274,4 @@ pub(super) fn bounded(
     named
         .into_iter()
         .chain((more > 0).then_some(Problem::MoreInstances(more)))
-}
-
-pub(super) fn proxies<'a>(
-    ctx: Context<'a>,
-    cluster: &'a Cluster,
-    service: &ServiceName,
-) -> Vec<(NodeId, &'a ProxyStatus)> {
-    let mut all = Vec::new();
-    for node in cluster.members.proxying(service) {
-        let proxies = cluster
-            .heard(ctx, node)
-            .into_iter()
-            .flat_map(|known| &known.beat.self_tests.proxies);
-        all.extend(
-            proxies
-                .filter(|proxy| proxy.service == *service)
-                .map(|proxy| (node, proxy)),
-        );
-    }
-    all
-}
-
-pub(super) fn proxy_facts(ctx: Context<'_>, cluster: &Cluster, service: &ServiceName) -> Vec<Fact> {
-    let fact = |(node, proxy): (NodeId, &ProxyStatus)| Fact::Proxy {
-        node: ctx.name_of(node),
-        listen: proxy.listen.clone(),
-        confirmed: proxy.confirmed,
-    };
-    proxies(ctx, cluster, service)
-        .into_iter()
-        .take(NAMED_MAX)
-        .map(fact)
-        .collect()
-}
-
-/// The proxies that serve nobody, or would miss a failover. The service is down for its
-/// applications if no proxy to its primary is left.
-pub(super) fn of_proxies(
-    ctx: Context<'_>,
-    cluster: &Cluster,
-    service: &ServiceName,
-) -> Vec<Finding> {
-    let mut all = proxies(ctx, cluster, service);
-    all.sort_by_key(|(_, proxy)| proxy.role);
-    let can_write = all
-        .iter()
-        .any(|(_, proxy)| proxy.role == InstanceRole::Primary && proxy.error.is_none());
-    let finding = |(node, proxy): &(NodeId, &ProxyStatus)| {
-        let (node, listen) = (ctx.name_of(*node), proxy.listen.clone());
-        let Some(why) = proxy.error.clone() else {
-            let problem = Problem::ProxyCutOff { node, listen };
-            return proxy
-                .is_cut_off
-                .then(|| problem.of(service.into(), Warning));
-        };
-        let problem = Problem::ProxyFails { why, node, listen };
-        let is_outage = proxy.role == InstanceRole::Primary && !can_write;
-        Some(problem.of(service.into(), if is_outage { Critical } else { Warning }))
-    };
-    all.iter().filter_map(finding).take(NAMED_MAX).collect()
-}
-
-/// The nodes with proxies, by the version of their proxy process. None stands for an unknown one.
-pub(super) fn proxy_versions(
-    ctx: Context<'_>,
-    cluster: &Cluster,
-) -> BTreeMap<Option<Note>, Vec<NodeId>> {
-    let mut nodes = BTreeMap::<_, Vec<_>>::new();
-    for known in cluster.members.iter().filter(|known| known.is_heard(ctx)) {
-        let proxies = known.beat.self_tests.proxies.iter();
-        if let Some(version) = proxies.map(|proxy| &proxy.version).max() {
-            let of_version = nodes.entry(version.clone()).or_default();
-            of_version.push(known.member.node);
-        }
-    }
-    nodes
-}
-
-/// The faults of agents that belong to no service, and their outdated proxies. A server that is
-/// down has a finding of its own.
-pub(super) fn of_agents(ctx: Context<'_>, cluster: &Cluster, answering: &[String]) -> Vec<Finding> {
-    let (mut own, mut of_sessions, mut outdated) = (Vec::new(), Vec::new(), Vec::new());
-    for known in cluster.members.iter().filter(|known| known.is_heard(ctx)) {
-        let finding = |problem: Problem| {
-            problem.of(Subject::Node(ctx.state.named(known.member.node)), Warning)
-        };
-        let mut proxies = known.beat.self_tests.proxies.iter();
-        let old = proxies.find_map(|proxy| proxy.version.clone().filter(|_| proxy.is_outdated));
-        outdated.extend(old.map(|version| finding(Problem::ProxiesOutdated { version })));
-        for fault in &known.beat.self_tests.faults {
-            let why = fault.why.clone();
-            if fault.kind == FaultKind::Agent {
-                own.push(finding(Problem::AgentFails { why }));
-            } else if let FaultKind::Server(api) = &fault.kind
-                && answering.iter().any(|address| address == api.as_str())
-            {
-                let api = api.clone();
-                of_sessions.push(finding(Problem::NoSession { api, why }));
-            }
-        }
-    }
-    [own, of_sessions, outdated]
-        .into_iter()
-        .flat_map(|findings| findings.into_iter().take(NAMED_MAX))
-        .collect()
 }
