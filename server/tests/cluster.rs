@@ -5,6 +5,7 @@ use crate::support;
 
 use support::{Cluster, add_node, eventually};
 use tenure_core::ServerId;
+use tenure_proto::v1::{self, discovery_client::DiscoveryClient, refusal::Reason};
 use tenure_server::{MembershipError, ProposeError};
 
 #[test]
@@ -122,6 +123,40 @@ fn a_leader_that_is_shut_down_hands_over_first() {
         cluster.write("b").await;
         cluster.start(old).await;
         cluster.sees(old, "b").await;
+        cluster.stop_all().await;
+    });
+}
+
+#[test]
+fn only_a_server_that_has_been_current_denies_a_service() {
+    tenure_virtual_time::run(async || {
+        let mut cluster = Cluster::formed(3).await;
+        let api = cluster.peers[0].api.clone();
+        let refusal = async || {
+            let request = v1::ResolveRequest {
+                service: "db".to_owned(),
+                consistency: Some(v1::Consistency {
+                    local_max_age_ms: Some(u64::MAX),
+                }),
+            };
+            let mut discovery = DiscoveryClient::new(support::channel(&api).await);
+            let status = discovery.resolve(request).await.expect_err("no service");
+            let refusal = tenure_proto::refusal::refusal(&status).expect("a refusal");
+            refusal.reason()
+        };
+        cluster.write("a").await;
+        cluster.sees(1, "a").await;
+        assert_eq!(refusal().await, Reason::NotFound);
+        cluster.stop(2).await;
+        cluster.stop(3).await;
+        assert_eq!(refusal().await, Reason::NotFound);
+        cluster.stop(1).await;
+        cluster.start(1).await;
+        let reason = refusal().await;
+        assert!(
+            [Reason::NoLeader, Reason::NoQuorum].contains(&reason),
+            "{reason:?}"
+        );
         cluster.stop_all().await;
     });
 }

@@ -62,12 +62,9 @@ impl v1::discovery_server::Discovery for Service {
     async fn resolve(&self, request: Request<v1::ResolveRequest>) -> Reply<v1::ResolveResponse> {
         let request = request.into_inner();
         let name = parse::service(&request.service)?;
-        let (header, found) = self
-            .reads
-            .read(request.consistency, |state| resolve(state, &name))
-            .await?;
-        let found =
-            found.ok_or_else(|| refusal::not_found(format!("there is no service {name}")))?;
+        let absent = || refusal::not_found(format!("there is no service {name}"));
+        let find = |state: &State| resolve(state, &name).ok_or_else(absent);
+        let (header, found) = self.reads.find(request.consistency, find).await?;
         Ok(Response::new(v1::ResolveResponse {
             header: Some(header),
             ..found

@@ -20,7 +20,7 @@ use std::{
 };
 use tenure_core::State;
 use tenure_proto::v1;
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// How often the age is refreshed when no linearizable read does so.
 const REFRESH_EVERY: Duration = Duration::from_millis(100);
@@ -90,6 +90,27 @@ impl Reads {
             Some(max) => self.young_enough(max)?,
         };
         Ok(self.now(age, read))
+    }
+
+    /// As [`Self::read`], for a read that fails unless its subject exists. A server that has just
+    /// joined would deny every service, and no client asks another server after that. So a local
+    /// read catches up before it says so. Without a quorum, the word of a server stands if its
+    /// state has once been current.
+    pub(super) async fn find<R>(
+        &self,
+        consistency: Option<v1::Consistency>,
+        find: impl Fn(&State) -> Result<R, Status>,
+    ) -> Result<(v1::Header, R), Status> {
+        let is_local = consistency.is_some_and(|wanted| wanted.local_max_age_ms.is_some());
+        let (header, found) = match self.read(consistency, &find).await? {
+            (_, Err(absent)) if is_local && absent.code() == Code::NotFound => {
+                let has_been_current = self.freshness.age().is_some();
+                let confirmed = self.read(None, &find).await;
+                confirmed.map_err(|why| if has_been_current { absent } else { why })?
+            }
+            answer => answer,
+        };
+        Ok((header, found?))
     }
 
     /// Waits until the state has everything that was committed before this call.

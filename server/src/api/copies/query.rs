@@ -86,8 +86,7 @@ impl Service {
         let names = request.items.iter().map(|name| ItemName::new(name));
         let names: Vec<Result<ItemName, CopiesRefusal>> = names.collect();
         let check = |state: &State| check_catalog(state, &service);
-        let (header, checked) = self.reads.read(request.consistency, check).await?;
-        checked?;
+        let (header, ()) = self.reads.find(request.consistency, check).await?;
         let (items, storage_nodes) = self.look_up(&service, &names, zone.as_ref())?;
         Ok(v1::LocateResponse {
             header: Some(header),
@@ -187,8 +186,8 @@ impl Service {
                 storage_nodes_at(state, &service, nodes),
             ))
         };
-        let (header, found) = self.reads.read(request.consistency, look).await?;
-        let (items, more, storage_nodes) = found?;
+        let (header, found) = self.reads.find(request.consistency, look).await?;
+        let (items, more, storage_nodes) = found;
         Ok(v1::ListItemsResponse {
             header: Some(header),
             items,
@@ -212,14 +211,14 @@ impl Service {
             });
             Ok::<_, Status>(addresses.unwrap_or_default())
         };
-        let (header, addresses) = self.reads.read(request.consistency, look).await?;
+        let (header, addresses) = self.reads.find(request.consistency, look).await?;
         let running = self.running_work(&service).await;
         Ok(v1::CopiesStatusResponse {
             header: Some(header),
             repair: running.repair,
             rebalance: running.rebalance,
             verify: running.verify,
-            ..addresses?
+            ..addresses
         })
     }
 
