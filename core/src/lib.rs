@@ -57,11 +57,14 @@ mod planner;
 mod policy;
 mod position;
 pub mod protocol;
+mod reason;
 mod receipt;
 mod record;
 pub mod recovery;
 mod reject;
 mod report;
+mod restores;
+mod returned;
 mod rules;
 mod runbook;
 mod self_tests;
@@ -126,8 +129,10 @@ pub use receipt::{
     Account, Completeness, Considered, FenceProof, Ground, Phase, Receipt, Timeline,
 };
 pub use record::Record;
-pub use recovery::memory::{Ballot, HighWaterMark, MembershipRecord};
+pub use recovery::membership_record::MembershipRecord;
+pub use recovery::memory::{Ballot, HighWaterMark};
 pub use reject::{Detail, Reject, RejectCode, RejectValues};
+pub use returned::{Rejoin, Returned};
 pub use rules::Ask;
 pub use runbook::RunbookCode;
 pub use self_tests::{Fault, FaultKind, ProxyStatus, SelfTests};
@@ -135,7 +140,7 @@ pub use server::{ServerRecord, ServerStatus};
 pub use service::Service;
 pub use session::{
     DesiredRole, Directive, Grant, Heartbeat, InstanceStatus, PledgeRequest, Pledger, Presence,
-    PrimaryState, RebuildAnswer, Rejoin, Returned, Surveyed, Writes,
+    PrimaryState, RebuildAnswer, Surveyed, Writes,
 };
 pub use settings::{Settings, SharedTable, SharedTables};
 pub use state::State;

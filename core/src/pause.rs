@@ -5,6 +5,10 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// The reason that is shown for the pause of a service that is leaving.
+pub(crate) const LEAVING: &str =
+    "the service is leaving Tenure; run `tenure service leave` to finish that";
+
 /// What a pause covers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]

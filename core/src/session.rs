@@ -10,6 +10,7 @@
 //! a change at once. Followers relay heartbeats to the leader and relay its grants back, so a
 //! partition between only a node and the leader does no harm.
 
+use crate::Returned;
 use crate::recovery::{Allegiance, LeaderContact};
 use crate::store::{Acks, ReplicaKind};
 use crate::{
@@ -17,7 +18,6 @@ use crate::{
     Lifecycle, Member, MembershipRecord, Millis, NodeId, Note, Position, Report, SelfTests,
     ServerId, ServiceName, StorageNodeStatus,
 };
-use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,6 +55,16 @@ impl Heartbeat {
             mark: self.high_water_mark,
             contact: self.contact,
         }
+    }
+
+    /// The membership records that the agent remembers, by their services.
+    #[must_use]
+    pub fn membership_records(&self) -> Vec<(ServiceName, MembershipRecord)> {
+        let records = self.statuses.iter().filter_map(|status| {
+            let record = status.membership_record.clone()?;
+            Some((status.service.clone(), record))
+        });
+        records.collect()
     }
 
     /// The highest feature level that the agent supports. None for a program that has joined
@@ -203,59 +213,6 @@ pub struct Surveyed {
     pub position: Position,
     /// How long its pledge to refuse promotion still lasts. 0 without a pledge.
     pub pledged: Millis,
-}
-
-/// How a former primary rejoined as a replica.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[rustfmt::skip]
-pub struct Returned {
-    /// The epoch of the primary that the former primary follows now.
-    #[n(0)] pub epoch: Epoch,
-    /// How the former primary's history compares with its successor's.
-    #[n(1)] pub rejoin: Rejoin,
-    /// Where the writes that only the former primary had were saved, or why they were not saved.
-    #[n(2)] pub tail: Note,
-}
-
-impl Rejoin {
-    /// Whether positions have shown writes that the successor lacks. Data that could not be
-    /// compared are no evidence of that.
-    #[must_use]
-    pub fn shows_lost_writes(self) -> bool {
-        matches!(self, Self::Ahead | Self::Diverged)
-    }
-}
-
-impl Returned {
-    /// Whether the former primary had, or may have had, writes that its successor lacks.
-    #[must_use]
-    pub fn has_extra_writes(&self) -> bool {
-        matches!(
-            self.rejoin,
-            Rejoin::Ahead | Rejoin::Diverged | Rejoin::NotCompared
-        )
-    }
-}
-
-/// How the history of a former primary compares with that of its successor.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "lowercase")]
-#[cbor(index_only)]
-#[rustfmt::skip]
-pub enum Rejoin {
-    /// The two histories are the same.
-    #[n(0)] Identical,
-    /// The former primary lacks the successor's latest writes.
-    #[n(1)] Behind,
-    /// The former primary has more than its successor began with, and the successor has written
-    /// nothing yet.
-    #[n(2)] Ahead,
-    /// Each has writes that the other lacks.
-    #[n(3)] Diverged,
-    /// The two could not be compared, so the former primary may have had writes of its own.
-    #[n(4)] NotCompared,
 }
 
 /// The leader's answer to a heartbeat: a lease, and what each instance should be.

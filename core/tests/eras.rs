@@ -203,7 +203,7 @@ fn counts(world: &World, says: impl Fn(&mut Heartbeat)) -> AgentCounts {
             if mark.signature == Signature::default() {
                 mark.signature = key.sign(&world.state, &mark.statement(*node));
             }
-            census.hear(at, *node, &beat);
+            census.hear(at, *node, beat.allegiance(), beat.membership_records());
         }
     }
     census.count(&world.state, &*key)

@@ -85,9 +85,12 @@ impl HeartbeatHub {
     /// Takes a member's heartbeat from its session with this server.
     pub(crate) fn beat(&self, member: Member, beat: Heartbeat) {
         self.disks.hear(member.node, &beat);
-        self.census
-            .lock()
-            .hear(crate::clock::now(), member.node, &beat);
+        self.census.lock().hear(
+            crate::clock::now(),
+            member.node,
+            beat.allegiance(),
+            beat.membership_records(),
+        );
         let urgent = !is_routine(&beat) || self.sessions.count() < CROWD;
         let (session, sequence) = (beat.session, beat.sequence);
         self.outbox.insert_with(member, urgent, || beat.clone());
@@ -126,9 +129,12 @@ impl HeartbeatHub {
     /// Takes a member's heartbeat that another server relayed.
     pub(crate) fn relayed(&self, via: ServerId, member: Member, beat: Heartbeat) {
         self.disks.hear(member.node, &beat);
-        self.census
-            .lock()
-            .hear(crate::clock::now(), member.node, &beat);
+        self.census.lock().hear(
+            crate::clock::now(),
+            member.node,
+            beat.allegiance(),
+            beat.membership_records(),
+        );
         let input = ControllerInput::Heartbeat { via, member, beat };
         self.heard.insert(Source::Relay(via, member), input);
     }

@@ -1,10 +1,9 @@
 //! The host names and addresses at which `git` and `curl` reach a storage node.
 
+use crate::access::NAMES_ATTRIBUTE;
 use crate::{NodeId, State};
 use std::collections::BTreeSet;
 
-/// The attribute in which a storage node lists further names, separated by spaces.
-pub const NAMES_ATTRIBUTE: &str = "names";
 /// A certificate has at most this many names.
 const NAMES_MAX: usize = 32;
 /// A client that connects to a proxy on its own machine uses one of these.

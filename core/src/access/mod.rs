@@ -12,7 +12,6 @@ mod records;
 mod registry;
 
 pub use command::AccessCommand;
-pub use hosts::NAMES_ATTRIBUTE;
 pub use principal::{Fingerprint, Principal};
 pub use reasons::{AccessProblem, Denied};
 pub use records::{
@@ -22,6 +21,8 @@ pub use registry::Registry;
 
 use crate::Millis;
 
+/// The attribute in which a storage node lists further names, separated by spaces.
+pub const NAMES_ATTRIBUTE: &str = "names";
 /// The length of a day.
 pub const DAY: Millis = Millis(86_400_000);
 /// The longest time for which a join token is valid.

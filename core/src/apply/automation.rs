@@ -107,7 +107,7 @@ fn put_order(change: &mut Change<'_>, name: &ServiceName, kind: PauseKind) {
     change.put(Record::Pause(Arc::new(Pause {
         scope: Scope::Service(name.clone()),
         until: None,
-        reason: Note::truncated(crate::wording::LEAVING),
+        reason: Note::truncated(crate::pause::LEAVING),
         modified: change.revision,
         kind,
     })));

@@ -4,9 +4,7 @@
 use super::signature::Signature;
 use super::{Allegiance, LeaderContact, RecoveryStage};
 use crate::access::Principal;
-use crate::{
-    Health, Heartbeat, HighWaterMark, MembershipRecord, Millis, Moment, NodeId, ServiceName, State,
-};
+use crate::{Health, HighWaterMark, MembershipRecord, Millis, Moment, NodeId, ServiceName, State};
 use std::collections::BTreeMap;
 
 /// An agent still reports its leader for a moment after that leader has died. A report that lasts
@@ -90,21 +88,13 @@ pub enum Supersession {
 }
 
 impl Census {
-    /// Notes a heartbeat.
-    pub fn hear(&mut self, now: Moment, node: NodeId, beat: &Heartbeat) {
-        let records = beat.statuses.iter().filter_map(|status| {
-            let record = status.membership_record.clone()?;
-            Some((status.service.clone(), record))
-        });
-        self.note(now, node, beat.allegiance(), records.collect());
-    }
-
     /// Notes what an agent of another lineage has answered to a server's call.
     pub fn hear_answer(&mut self, now: Moment, node: NodeId, allegiance: Allegiance) {
-        self.note(now, node, allegiance, Vec::new());
+        self.hear(now, node, allegiance, Vec::new());
     }
 
-    fn note(
+    /// Notes what a heartbeat says of its log, and of the services.
+    pub fn hear(
         &mut self,
         now: Moment,
         node: NodeId,

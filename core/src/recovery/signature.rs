@@ -7,3 +7,9 @@ use serde::{Deserialize, Serialize};
 /// nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Signature(pub [u8; 16]);
+
+pub(crate) fn encoded(value: impl minicbor::Encode<()>) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(128);
+    minicbor::encode(value, &mut bytes).expect("a vector grows as needed");
+    bytes
+}

@@ -70,6 +70,15 @@ pub(super) fn capitalized(text: impl Display) -> String {
     text
 }
 
+/// The end of a pause or a pin, as the last words of a sentence.
+#[must_use]
+pub fn until(end: Option<crate::Timestamp>) -> String {
+    end.map_or_else(
+        || "until further notice".to_owned(),
+        |end| format!("until {end}"),
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -76,7 +76,8 @@ impl Witnesses {
     /// Notes what a heartbeat proves. `own` is the mark of this leader's latest grant.
     pub fn hear(&mut self, ctx: Context<'_>, node: NodeId, beat: &Heartbeat, own: HighWaterMark) {
         if ctx.state.believes(node) {
-            self.census.hear(ctx.now, node, beat);
+            self.census
+                .hear(ctx.now, node, beat.allegiance(), beat.membership_records());
             self.judge(ctx, node, beat.allegiance(), own);
         }
     }

@@ -46,7 +46,7 @@ pub(super) fn not_leaving(view: &View<'_>) -> Result<(), Blocker> {
     }
     Err(Blocker::Paused {
         scope: Subject::of_scope(view.ctx.state, &Scope::Service(view.name.clone())),
-        reason: crate::Note::truncated(crate::wording::LEAVING),
+        reason: crate::Note::truncated(crate::pause::LEAVING),
     })
 }
 
