@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use tenure_client::Consistency;
-use tenure_core::RunbookCode;
+use tenure_core::health::RunbookCode;
 use testkit::cluster::{Cluster, Options};
 use testkit::deployment::{NODES, processes::Deployment};
 use testkit::failover::network::Host;

@@ -8,7 +8,8 @@ use tenure_agent::Handle;
 use tenure_client::member::{NodeSpec, Registrar, RegistrationProblem, join};
 use tenure_client::{Consistency, FailoverOptions, Options};
 use tenure_core::access::AccessRole;
-use tenure_core::{Cause, Era, NodeName, Note};
+use tenure_core::records::Cause;
+use tenure_core::values::{Era, NodeName, Note};
 use tenure_proto::v1::admin_client::AdminClient;
 use testkit::cluster::Access;
 use testkit::deployment::config::{self, AgentFile, CLUSTER};
@@ -311,7 +312,7 @@ fn a_nodes_incarnation_grows_although_the_servers_have_lost_its_last_join() {
         let advised = timeout(BOUND, problems.wait_for(|problems| *problems == advice)).await;
         drop(advised.expect("advice").expect("the registrar runs"));
 
-        let begin = tenure_core::recovery::RecoveryNeeds::in_era(Era(0)).next_era(Some(Era(1)));
+        let begin = tenure_core::health::RecoveryNeeds::in_era(Era(0)).next_era(Some(Era(1)));
         ops.execute("", begin.expect("a command"))
             .await
             .expect("era 2");

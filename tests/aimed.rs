@@ -16,7 +16,7 @@ mod stores;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tenure_core::Epoch;
+use tenure_core::values::Epoch;
 use tenure_dice::Dice;
 use testkit::cluster::{Cluster, Options};
 use testkit::deployment::{NODES, processes::Deployment};

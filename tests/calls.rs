@@ -3,7 +3,9 @@
 use crate::simulated::simulate;
 use futures::future::join_all;
 use futures::stream::{self, BoxStream, StreamExt};
-use tenure_core::{Command, PeersPolicy, Policy, ServiceName};
+use tenure_core::records::{PeersPolicy, Policy};
+use tenure_core::state::Command;
+use tenure_core::values::ServiceName;
 use tenure_proto::calls::{CALL_BYTES_MAX, CALLS_MAX, CallStream};
 use tenure_proto::net::Channel;
 use tenure_proto::net::Security;

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tenure_client::{Client, Consistency, Error, Options as ClientOptions};
-use tenure_core::{LogIndex, NodeName, State};
+use tenure_core::state::State;
+use tenure_core::values::{LogIndex, NodeName};
 use tenure_dice::Dice;
 use testkit::chaos::schedule::{Done, Schedule, heal};
 use testkit::chaos::{Counts, Work, oracle};

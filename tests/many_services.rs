@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use tenure_agent::{Handle, Launch};
 
-use tenure_core::{PeersPolicy, Policy, ServiceName, State};
+use tenure_core::records::{PeersPolicy, Policy};
+use tenure_core::state::State;
+use tenure_core::values::ServiceName;
 use testkit::cluster::{Options, in_process::Servers};
 use testkit::deployment::config::{self, AgentFile};
 

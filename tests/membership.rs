@@ -3,7 +3,8 @@
 use std::time::Instant;
 
 use tenure_client::{Consistency, Options as ClientOptions};
-use tenure_core::{Filter, Problem, Record, RecordKind, RejectCode};
+use tenure_core::health::Problem;
+use tenure_core::state::{Filter, Record, RecordKind, RejectCode};
 use tenure_proto::v1;
 use testkit::cluster::pump::Pump;
 use testkit::cluster::{Cluster, Keeping, Options, SETTLE_BOUND, until};

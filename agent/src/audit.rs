@@ -12,10 +12,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use tenure_client::Client;
 use tenure_client::store::WriteAccess;
-use tenure_core::{
-    Endpoint, Fault, FaultKind, Filter, Key, NodeId, NodeName, Note, Record, RecordKind,
-    ServiceName,
-};
+use tenure_core::failover::{Fault, FaultKind};
+use tenure_core::state::{Filter, Key, Record, RecordKind};
+use tenure_core::values::{Endpoint, NodeId, NodeName, Note, ServiceName};
 use tokio::sync::watch;
 use tokio::time::sleep;
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_client::{Order, OrderBook};
-use tenure_core::ServiceName;
-use tenure_core::agent::AgentInput;
+use tenure_core::failover::agent::AgentInput;
+use tenure_core::values::ServiceName;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use tenure_client::Error as ClientError;
-use tenure_core::ServiceName;
+use tenure_core::values::ServiceName;
 
 use crate::driver;
 use crate::state::StateError;

@@ -8,7 +8,7 @@ use tenure_client::member::{
     self, InstanceSpec, JoinError, NodeSpec, Registrar, RegistrationProblem,
 };
 use tenure_client::{Client, SessionStates};
-use tenure_core::{Member, Millis};
+use tenure_core::values::{Member, Millis};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::{Endpoint, Member, ServiceName};
+use tenure_core::values::{Endpoint, Member, ServiceName};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 

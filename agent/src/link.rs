@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use tenure_client::Sessions;
 use tenure_client::member::RegistrationProblem;
 use tenure_client::runner::Link;
-use tenure_core::{
-    AgentFacts, Endpoint, Fault, FaultKind, Grant, Heartbeat, Note, ServiceName, Settings,
-};
+use tenure_core::failover::{Fault, FaultKind, Grant, Heartbeat};
+use tenure_core::records::{AgentFacts, Settings};
+use tenure_core::values::{Endpoint, Note, ServiceName};
 use tenure_host::disk_probe::DiskProbe;
 use tokio::sync::watch;
 

@@ -9,12 +9,11 @@ use std::time::Duration;
 use rig::{Rig, Setup, member, primary, replica};
 use store::service;
 use tenure_client::pledge::{self, PledgeSender};
-use tenure_core::agent::{PersistentService, PersistentState};
-use tenure_core::store::{Goal, Observed, StoreRequest};
-use tenure_core::{
-    ControlLoss, Endpoint, Epoch, InstanceRole, Millis, NodeId, PledgeRequest, Presence,
-    PrimaryState,
-};
+use tenure_core::failover::agent::{PersistentService, PersistentState};
+use tenure_core::failover::store::{Goal, Observed, StoreRequest};
+use tenure_core::failover::{PledgeRequest, Presence, PrimaryState};
+use tenure_core::records::{ControlLoss, InstanceRole};
+use tenure_core::values::{Endpoint, Epoch, Millis, NodeId};
 
 use tenure_client::clock;
 

@@ -1,4 +1,4 @@
-//! Tells proxies whether an instance has the data that the log names. `core/src/vouching.rs` has
+//! Tells proxies whether an instance has the data that the log names. `core/src/failover/vouching.rs` has
 //! the rule.
 
 use std::collections::BTreeMap;
@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tenure_client::pledge::{BarrierOffer, HELD_FOR, VouchAnswer, VouchRequest, Voucher};
 use tenure_client::runner::SharedState;
-use tenure_core::vouching::{DataEvidence, Discrepancy};
-use tenure_core::{Endpoint, ServiceName};
+use tenure_core::failover::vouching::{DataEvidence, Discrepancy};
+use tenure_core::values::{Endpoint, ServiceName};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 
 use tenure_agent::driver::{BUILT_IN, InstanceAt, parse};
 use tenure_client::store::{Aspect, Goal, Observation, Observed, Reconciler, StoreRequest};
-use tenure_core::{Endpoint, Health, Presence, ServiceName};
+use tenure_core::failover::Presence;
+use tenure_core::records::Health;
+use tenure_core::values::{Endpoint, ServiceName};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;

@@ -11,11 +11,10 @@ use tenure_agent::driver::{BUILT_IN, Driver, InstanceAt, parse};
 use tenure_client::store::{
     Acks, Aspect, FenceKind, Goal, Observed, PrimaryGoal, Proof, StoreError, StoreRequest,
 };
-use tenure_core::copies::{Checksum, ItemName};
-use tenure_core::{
-    CopyOrder, Endpoint, Epoch, Health, Millis, NodeId, OrderKind, Presence, Rejoin, ServiceName,
-    Source, StoredCopy,
-};
+use tenure_core::copies::{Checksum, CopyOrder, ItemName, OrderKind, Source, StoredCopy};
+use tenure_core::failover::Presence;
+use tenure_core::records::{Health, Rejoin};
+use tenure_core::values::{Endpoint, Epoch, Millis, NodeId, ServiceName};
 
 /// Settings that enable the verbs for copies.
 const COPIES: &str = "copies = true\n[within]\nverify = '100ms'";
@@ -217,7 +216,7 @@ async fn every_verb_gets_its_variables_and_its_answer_is_parsed() {
         goal: Goal::Replica {
             epoch: Epoch(8),
             primary: endpoint(),
-            kind: tenure_core::ReplicaKind::Member,
+            kind: tenure_core::failover::store::ReplicaKind::Member,
         },
         aspect: Aspect::Role,
     };

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::TryFutureExt as _;
 use tenure_benches::summary::median;
-use tenure_core::{Phase, Receipt};
+use tenure_core::records::{Phase, Receipt};
 use testkit::Error;
 use testkit::failover::follower::Named;
 use testkit::failover::moment::Moment;

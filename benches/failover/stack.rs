@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use tenure_core::Receipt;
+use tenure_core::records::Receipt;
 use testkit::Error;
 use testkit::failover::follower::Follower;
 use testkit::process::Process;

@@ -6,12 +6,12 @@ use std::path::Path;
 use futures::{StreamExt, stream};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tenure_client::{Client, WatchEvent};
-use tenure_core::agent::AgentInput;
-use tenure_core::store::Observed;
-use tenure_core::{
-    Command, CopiesPolicy, Filter, NodeId, PeersPolicy, Policy, RecordKind, ServiceName,
-    StorageNodeStatus,
-};
+use tenure_core::copies::StorageNodeStatus;
+use tenure_core::failover::agent::AgentInput;
+use tenure_core::failover::store::Observed;
+use tenure_core::records::{CopiesPolicy, PeersPolicy, Policy};
+use tenure_core::state::{Command, Filter, RecordKind};
+use tenure_core::values::{NodeId, ServiceName};
 use testkit::Error;
 use testkit::failover::network::Host;
 use testkit::launcher::Launcher;

@@ -8,10 +8,9 @@ use tenure_benches::report::Report;
 use tenure_client::copies::PlaceItem;
 use tenure_client::{Client, Consistency, Options};
 use tenure_core::copies::{ItemName, Reported};
-use tenure_core::{
-    Attributes, Command, Endpoint, Filter, Incarnation, InstanceRole, Millis, NodeId, NodeRef,
-    Record, ServiceName, Zone,
-};
+use tenure_core::records::{InstanceRole, NodeRef};
+use tenure_core::state::{Command, Filter, Record};
+use tenure_core::values::{Attributes, Endpoint, Incarnation, Millis, NodeId, ServiceName, Zone};
 use testkit::Error;
 use testkit::cluster::{self, Cluster, Server};
 use testkit::deployment::config::node_name;

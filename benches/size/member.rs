@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tenure_client::{Client, Sessions};
-use tenure_core::agent::{Agent, AgentInput, AgentOutput, PersistentState, Start};
-use tenure_core::store::{
+use tenure_core::failover::Presence;
+use tenure_core::failover::agent::{Agent, AgentInput, AgentOutput, PersistentState, Start};
+use tenure_core::failover::store::{
     Aspect, Conclusion, Goal, Observation, Observed, Proof, Reporter, RequestError, StoreRequest,
 };
-use tenure_core::{
-    Health, Incarnation, Member, Millis, Moment, NodeId, Position, Presence, ServiceName,
-};
+use tenure_core::records::Health;
+use tenure_core::values::{Incarnation, Member, Millis, Moment, NodeId, Position, ServiceName};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
@@ -30,7 +30,7 @@ struct LightStore {
 
 fn position() -> Position {
     Position::at(
-        tenure_core::HistoryId::new("bench").expect("a short name"),
+        tenure_core::values::HistoryId::new("bench").expect("a short name"),
         1,
     )
 }
@@ -93,7 +93,7 @@ impl LightStore {
         let has_exited = self.reporter.report().seen.presence == Presence::Exited;
         let role = role_after(&request).filter(|_| !has_exited);
         let outcome = if has_exited {
-            Err(RequestError::Refused(tenure_core::Note::truncated(
+            Err(RequestError::Refused(tenure_core::values::Note::truncated(
                 "it has exited",
             )))
         } else {

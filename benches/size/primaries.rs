@@ -3,8 +3,10 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use tenure_core::store::Observed;
-use tenure_core::{Command, Epoch, Filter, NodeId, NodeRef, Note, Record, RecordKind, ServiceName};
+use tenure_core::failover::store::Observed;
+use tenure_core::records::NodeRef;
+use tenure_core::state::{Command, Filter, Record, RecordKind};
+use tenure_core::values::{Epoch, NodeId, Note, ServiceName};
 use testkit::Error;
 use testkit::deployment::operator::lossless_policy;
 use tokio::sync::mpsc;

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use tenure_core::{Millis, Policy, ServiceName};
+use tenure_core::records::Policy;
+use tenure_core::values::{Millis, ServiceName};
 use testkit::Error;
 use testkit::cluster::Cluster;
 use testkit::deployment::operator;

@@ -9,7 +9,8 @@ use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
-use tenure_core::{Revision, ServerId, access::Principal};
+use tenure_core::access::Principal;
+use tenure_core::values::{Revision, ServerId};
 use tenure_identity::{CredentialsFile, PrivateKey, Signer};
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::pki_types::{PrivateKeyDer, pem::PemObject};

@@ -12,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use tenure_agent::driver::StoreFile;
-use tenure_core::ServiceName;
+use tenure_core::values::ServiceName;
 use tenure_host::pinned;
 
 pub const FILE: &str = "adopted.toml";

@@ -150,7 +150,7 @@ async fn serve(
     tokio::select! {
         ended = tokio::time::timeout(bound, ended) => match ended {
             Ok(ended) => ended.map(|()| Exit::Ok).map_err(failure),
-            Err(_late) => Err(at_once(&format!("it did not stop within {}", tenure_core::Millis::from(bound)))),
+            Err(_late) => Err(at_once(&format!("it did not stop within {}", tenure_core::values::Millis::from(bound)))),
         },
         signal = stop.next() => Err(at_once(&format!("it received a second signal ({signal})"))),
         signal = upgrade.next() => Err(at_once(&format!("it received a second signal ({signal})"))),

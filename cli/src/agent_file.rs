@@ -3,7 +3,7 @@
 use crate::drivers::{self, Database};
 use crate::exit::CommandError;
 use std::path::{Path, PathBuf};
-use tenure_core::ServiceName;
+use tenure_core::values::ServiceName;
 use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, value};
 
 pub struct AgentFile {

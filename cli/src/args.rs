@@ -6,7 +6,8 @@ use tenure_client::{
     Error,
     ops::{End, Ops, values::Pair},
 };
-use tenure_core::{Endpoint, NodeRef, Note, Period, Revision, ServiceName, Timestamp};
+use tenure_core::records::NodeRef;
+use tenure_core::values::{Endpoint, Note, Period, Revision, ServiceName, Timestamp};
 
 /// The options that every command shares.
 #[derive(Debug, Clone, Args)]
@@ -140,7 +141,7 @@ pub struct Values {
 pub enum DurationError {
     /// The text is not a duration.
     #[error(transparent)]
-    Syntax(tenure_core::PeriodError),
+    Syntax(tenure_core::values::PeriodError),
     /// The duration is 0.
     #[error("it must be longer than 0")]
     Zero,
@@ -167,6 +168,7 @@ pub fn pair(text: &str) -> Result<Pair, &'static str> {
 mod tests;
 
 /// Reads an epoch as Tenure's messages give it.
-pub fn epoch(text: &str) -> Result<tenure_core::Epoch, &'static str> {
-    tenure_core::Epoch::of_argument(text).ok_or("expected a number, or ERA:NUMBER such as 1:3")
+pub fn epoch(text: &str) -> Result<tenure_core::values::Epoch, &'static str> {
+    tenure_core::values::Epoch::of_argument(text)
+        .ok_or("expected a number, or ERA:NUMBER such as 1:3")
 }

@@ -12,7 +12,8 @@ use tenure_client::{
     Client, Consistency, Error, Options,
     ops::{DoneView, Ops},
 };
-use tenure_core::{Command, Note};
+use tenure_core::state::Command;
+use tenure_core::values::Note;
 use tokio::{
     sync::OnceCell,
     time::{Instant, sleep, timeout},

@@ -5,7 +5,7 @@ use tenure_client::{
     Error, Refusal,
     ops::{self, OpsErrorKind},
 };
-use tenure_core::Severity;
+use tenure_core::health::Severity;
 
 /// Exit codes with the meaning that monitoring plug-ins use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

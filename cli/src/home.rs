@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 use tenure_client::Credentials;
-use tenure_core::{Endpoint, NodeName};
+use tenure_core::values::{Endpoint, NodeName};
 use tokio::time::{Instant, sleep};
 
 /// The configuration of root, and of the package's units.

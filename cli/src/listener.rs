@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 use tenure_agent::driver::process::pid::{self, ListeningSocket};
-use tenure_core::ServiceName;
+use tenure_core::values::ServiceName;
 use tokio::net::{TcpSocket, TcpStream};
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);

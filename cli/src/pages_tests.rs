@@ -4,7 +4,7 @@ use crate::commands::Cli;
 use clap::CommandFactory;
 use std::{collections::BTreeMap, fs, path::Path};
 use tenure_client::ops::values::pairs;
-use tenure_core::{Automation, CopiesPolicy, PeersPolicy, PrimaryPolicy, Settings};
+use tenure_core::records::{Automation, CopiesPolicy, PeersPolicy, PrimaryPolicy, Settings};
 
 const REFERENCE: &str = include_str!("../../docs/reference/configuration.md");
 

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use tenure_agent::driver::helper::HelperConfig;
 use tenure_agent::driver::machine::{HelperPart, UnitSetup};
-use tenure_core::{ServiceName, wording};
+use tenure_core::values::{ServiceName, grammar};
 use tenure_host::pinned::{self, Pinned};
 
 const DROP_INS: &str = "/etc/systemd/system";
@@ -182,7 +182,7 @@ impl Units {
         }
         let text = format!(
             "[Service]\nSupplementaryGroups={}\n",
-            wording::join(&Vec::from_iter(groups), " ")
+            grammar::join(&Vec::from_iter(groups), " ")
         );
         let mut changed = false;
         for reader in readers {

@@ -8,7 +8,7 @@ use crate::{
     shared::Shared,
 };
 use std::{collections::BTreeSet, future::Future, sync::Arc, time::Duration};
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tokio::time::Instant;
 use tonic::Status;
 

@@ -2,7 +2,10 @@
 
 use crate::{Error, Refusal, ServerAddress};
 use std::error::Error as _;
-use tenure_core::{Detail, Reject, RejectCode, ServerId, access::Denied, decision::Blocker};
+use tenure_core::access::Denied;
+use tenure_core::failover::decision::Blocker;
+use tenure_core::state::{Detail, Reject, RejectCode};
+use tenure_core::values::ServerId;
 use tenure_proto::{
     refusal::refusal,
     v1::{self, refusal::Reason},
@@ -209,7 +212,7 @@ mod tests {
 
     #[test]
     fn a_refused_caller_gets_the_reason_as_a_value() {
-        let reject = Reject::denied(tenure_core::Subject::Caller, Denied::Removed);
+        let reject = Reject::denied(tenure_core::records::Subject::Caller, Denied::Removed);
         let mut removed = tenure_proto::refusal::rejected(&reject);
         removed.set_reason(Reason::UnknownCaller);
         let Classified::Final(error) = classify(&status(Code::Unauthenticated, removed)) else {

@@ -5,7 +5,7 @@ use crate::shared::Shared;
 use crate::{Error, Options, ServerAddress};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use std::sync::Arc;
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 
 /// A client of one cluster. All clones share their connections and their state.
 #[derive(Clone)]

@@ -1,7 +1,7 @@
 //! The clock of leases. It never goes back, and it keeps counting while the machine sleeps.
 
 use rustix::time::{ClockId, clock_gettime};
-use tenure_core::Moment;
+use tenure_core::values::Moment;
 
 #[cfg(target_os = "linux")]
 const CLOCK: ClockId = ClockId::Boottime;

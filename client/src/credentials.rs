@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::Endpoint;
 use tenure_core::access::Principal;
+use tenure_core::values::Endpoint;
 use tenure_identity::CredentialsFile;
 use tenure_proto::net::TlsIdentity;
 use tokio::io::{AsyncRead, AsyncWrite};

@@ -9,9 +9,9 @@ use crate::{
 };
 use futures_util::future::BoxFuture;
 use std::{sync::Arc, time::Duration};
-use tenure_core::{
-    Assignment, Filter, Instance, Millis, NodeRecord, NodeRef, Record, Revision, ServerId, Service,
-};
+use tenure_core::records::{Assignment, Instance, NodeRecord, NodeRef, Service};
+use tenure_core::state::{Filter, Record};
+use tenure_core::values::{Millis, Revision, ServerId};
 use tenure_proto::{ParseError, filter_to_wire, v1};
 use tonic::Status;
 

@@ -1,11 +1,10 @@
 //! The errors of the client.
 
 use std::time::Duration;
-use tenure_core::{
-    Millis, Reject, RejectCode, ServerId,
-    access::Denied,
-    decision::{Blocker, BlockerKind},
-};
+use tenure_core::access::Denied;
+use tenure_core::failover::decision::{Blocker, BlockerKind};
+use tenure_core::state::{Reject, RejectCode};
+use tenure_core::values::{Millis, ServerId};
 
 /// A server and its address for clients.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! The methods that open the parts of the library. Those parts are built on [`Client`], so the
 //! methods cannot be in its own module without a cycle.
 
-use tenure_core::Filter;
+use tenure_core::state::Filter;
 
 use crate::access::Access;
 use crate::client::Client;

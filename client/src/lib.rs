@@ -78,9 +78,10 @@ pub use node::{Lease, Node, NodeBuilder, NodeError, Role};
 pub use options::Options;
 pub use storage_node::{Order, StorageNode, StorageNodeError, StorageNodeOptions};
 pub use store::{Store, Validity};
-pub use tenure_core::{
-    Endpoint, Epoch, Health, Member, NodeId, NodeName, Note, Rejoin, Revision, ServiceName,
-    Severity, Zone,
+pub use tenure_core::health::Severity;
+pub use tenure_core::records::{Health, Rejoin};
+pub use tenure_core::values::{
+    Endpoint, Epoch, Member, NodeId, NodeName, Note, Revision, ServiceName, Zone,
 };
 pub use watch::{Mirror, Watch, WatchEvent};
 
@@ -94,9 +95,12 @@ pub use {
 /// The cluster's records, and the commands that change them: for [`Client::watch`] and
 /// [`Client::admin`].
 pub mod records {
-    pub use tenure_core::{
-        Assignment, Command, CopiesPolicy, Done, Event, Filter, Instance, Key, Mode, NodeRecord,
-        NodeRef, PeersPolicy, Policy, PrimaryPolicy, Receipt, Record, RecordKind, Reject,
-        RejectCode, Service, decision::Blocker,
+    pub use tenure_core::failover::decision::Blocker;
+    pub use tenure_core::records::{
+        Assignment, CopiesPolicy, Instance, Mode, NodeRecord, NodeRef, PeersPolicy, Policy,
+        PrimaryPolicy, Receipt, Service,
+    };
+    pub use tenure_core::state::{
+        Command, Done, Event, Filter, Key, Record, RecordKind, Reject, RejectCode,
     };
 }

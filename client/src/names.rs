@@ -2,7 +2,7 @@
 
 use crate::Error;
 use std::str::FromStr;
-use tenure_core::{NameError, NodeName, ServiceName, Zone};
+use tenure_core::values::{NameError, NodeName, ServiceName, Zone};
 
 pub(crate) fn service(text: &str) -> Result<ServiceName, Error> {
     checked("service name", text)

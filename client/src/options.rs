@@ -2,7 +2,7 @@
 
 use crate::Error;
 use std::time::Duration;
-use tenure_core::Note;
+use tenure_core::values::Note;
 
 /// The options of a client. The defaults suit servers in the same data centre.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,11 +10,20 @@ pub use vouch::{
 };
 
 use crate::Client;
+#[cfg(feature = "tls")]
+use crate::Credentials;
 use crate::servers::connection;
 use parking_lot::Mutex;
 use pool::{Connection, Pool};
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
-use tenure_core::{Endpoint, NodeId, PledgeRequest};
+#[cfg(feature = "tls")]
+use tenure_core::access::Principal;
+use tenure_core::failover::PledgeRequest;
+use tenure_core::values::{Endpoint, NodeId};
+#[cfg(feature = "tls")]
+use tenure_identity::Presented;
+#[cfg(feature = "tls")]
+use tenure_proto::net::{Acceptor, Admission, Connections, HttpVersion, Remote};
 use tenure_proto::net::{Incoming, Listener, Security};
 use tenure_proto::v1::{
     self,
@@ -27,13 +36,6 @@ use tokio::{
     time::Instant,
 };
 use tonic::{Request, Response, Status, transport::Server};
-#[cfg(feature = "tls")]
-use {
-    crate::Credentials,
-    tenure_core::access::Principal,
-    tenure_identity::Presented,
-    tenure_proto::net::{Acceptor, Admission, Connections, HttpVersion, Remote},
-};
 
 /// Maximum number of waiting questions. More are refused.
 const QUESTIONS_MAX: usize = 64;
@@ -258,7 +260,7 @@ impl Pledge for PledgeHandler {
         let shared = self.callee_in(&request.cluster)?.client.shared();
         let (node, allegiance) = *shared.heartbeat.lock();
         if let Ok(api) = Endpoint::new(&request.api)
-            && allegiance.heeds_call(tenure_core::Era(request.era))
+            && allegiance.heeds_call(tenure_core::values::Era(request.era))
         {
             shared.introduce(&api);
         }

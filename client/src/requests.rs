@@ -6,7 +6,9 @@
 
 use parking_lot::Mutex;
 use std::sync::Arc;
-use tenure_core::{ClientId, RequestId, limits::CLIENT_WINDOW_MAX};
+use tenure_core::state::RequestId;
+use tenure_core::values::ClientId;
+use tenure_core::values::limits::CLIENT_WINDOW_MAX;
 use tokio::sync::Semaphore;
 
 const WORDS: usize = CLIENT_WINDOW_MAX.div_ceil(64);

@@ -11,7 +11,7 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use tenure_core::{Endpoint, ServerId};
+use tenure_core::values::{Endpoint, ServerId};
 use tenure_proto::calls::CallStream;
 use tenure_proto::net::Channel;
 use tenure_proto::net::Security;

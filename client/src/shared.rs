@@ -16,8 +16,9 @@ use std::{
     },
     time::{Duration, Instant},
 };
+use tenure_core::records::{ServerRecord, ServerStatus};
 use tenure_core::recovery::Allegiance;
-use tenure_core::{Endpoint, NodeId, ServerId, ServerRecord, ServerStatus};
+use tenure_core::values::{Endpoint, NodeId, ServerId};
 use tenure_proto::{net::Security, v1};
 use tokio::sync::watch;
 use tonic::Status;

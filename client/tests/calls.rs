@@ -7,7 +7,7 @@ use crate::fake;
 use fake::{Cluster, Mishap, id, refusing};
 use std::time::Duration;
 use tenure_client::{Client, Error, Options};
-use tenure_core::{Command, RejectCode, RequestId};
+use tenure_core::state::{Command, RejectCode, RequestId};
 use tenure_proto::{refusal, v1::refusal::Reason};
 use tonic::Code;
 

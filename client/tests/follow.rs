@@ -10,10 +10,10 @@ use fake::{
 };
 use std::time::Duration;
 use tenure_client::{BalanceOptions, Client, Error, Options, Primacy, Refusal};
-use tenure_core::{
-    Assignment, Endpoint, Epoch, Health, Incarnation, Instance, InstanceRole, Lifecycle, Member,
-    NodeId, Policy, Report, Revision, Service, ServiceKind, ServiceName,
+use tenure_core::records::{
+    Assignment, Health, Instance, InstanceRole, Lifecycle, Policy, Report, Service, ServiceKind,
 };
+use tenure_core::values::{Endpoint, Epoch, Incarnation, Member, NodeId, Revision, ServiceName};
 use tenure_proto::v1;
 use tokio_stream::StreamExt;
 

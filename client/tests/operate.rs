@@ -8,13 +8,14 @@ use crate::fake;
 use fake::Cluster;
 use std::time::Duration;
 use tenure_client::{Client, Consistency, Error, FailoverOptions, Options, Refusal};
-use tenure_core::{
-    Account, Automation, Cause, Completeness, Epoch, FenceProof, Incarnation, Member, Millis,
-    NodeId, NodeName, NodeRef, Note, Receipt, RejectCode, Revision, ServiceName, Timeline,
-    Timestamp,
-    controller::{Blocker, BlockerKind},
-    decision::{Evidence, Fact},
-    wording,
+use tenure_core::failover::decision::{Blocker, BlockerKind, Fact};
+use tenure_core::records::{
+    Account, Automation, Cause, Completeness, Evidence, FenceProof, NodeRef, Receipt, Timeline,
+};
+use tenure_core::state::RejectCode;
+use tenure_core::values::{
+    Epoch, Incarnation, Member, Millis, NodeId, NodeName, Note, Revision, ServiceName, Timestamp,
+    grammar,
 };
 use tenure_proto::{
     refusal::{because, status},
@@ -59,7 +60,7 @@ fn receipt(service: &str, epoch: u64) -> Receipt {
             evidence: vec![Evidence::OperatorAsked],
             considered: vec![],
             timeline: Timeline::default(),
-            old_primary: tenure_core::Position::Unknown,
+            old_primary: tenure_core::values::Position::Unknown,
         },
         stamp: Timestamp(5),
         reviewed: false,
@@ -184,7 +185,7 @@ async fn the_leader_answers_explain_and_what_if() {
     let (header, explanation) = admin.explain(&redis()).await.unwrap();
     assert_eq!(header.revision, Revision(12));
     assert_eq!(explanation.decision, Err(no_candidate.clone()));
-    assert_eq!(wording::join(&explanation.facts, "\n"), "asked for redis");
+    assert_eq!(grammar::join(&explanation.facts, "\n"), "asked for redis");
     let (_, forecasts) = admin.what_if_lost(&NodeRef::Id(NodeId(1))).await.unwrap();
     assert_eq!(forecasts[0].decision, Ok(NodeId(2)));
     assert_eq!(forecasts[0].outage_ms, Some((1_020, 1_310)));

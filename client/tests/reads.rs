@@ -7,10 +7,10 @@ use crate::fake;
 use fake::{Cluster, id, refusing};
 use std::{collections::BTreeSet, time::Duration};
 use tenure_client::{Client, Consistency, Error, Options, Refusal, Target};
-use tenure_core::{
-    Command, Endpoint, Epoch, Filter, Key, NodeName, NodeRef, Note, Policy, RecordKind,
-    ServiceKind, ServiceName, Topology, TopologyNode,
-};
+use tenure_core::records::{NodeRef, Policy, ServiceKind};
+use tenure_core::state::topology::{Topology, TopologyNode};
+use tenure_core::state::{Command, Filter, Key, RecordKind};
+use tenure_core::values::{Endpoint, Epoch, NodeName, Note, ServiceName};
 
 fn options() -> Options {
     Options::default()
@@ -142,7 +142,11 @@ async fn a_list_is_complete_and_in_order() {
         .list(&Filter::default(), Consistency::Linearizable)
         .await
         .unwrap();
-    let keys: Vec<Key> = all.records.iter().map(tenure_core::Record::key).collect();
+    let keys: Vec<Key> = all
+        .records
+        .iter()
+        .map(tenure_core::state::Record::key)
+        .collect();
     assert!(keys.is_sorted() && keys.len() == 8, "{keys:?}");
     let nodes = Filter {
         kinds: [RecordKind::Node].into(),
@@ -173,7 +177,7 @@ async fn operators_see_status_plan_and_history() {
     let plan = admin.plan(&topology, true).await.unwrap();
     assert!(matches!(plan.steps[0].command, Command::RemoveNode { .. }));
     assert_eq!(
-        tenure_core::wording::join(&plan.blockers, "; "),
+        tenure_core::values::grammar::join(&plan.blockers, "; "),
         "a blocker"
     );
     let history = admin.history(2, Consistency::Linearizable).await.unwrap();

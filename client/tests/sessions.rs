@@ -7,9 +7,12 @@ use crate::fake;
 use fake::{Cluster, Watched, id, refusing, session::granting, until};
 use std::{collections::BTreeSet, time::Duration};
 use tenure_client::{Client, Options, Sessions, pledge};
-use tenure_core::{
-    ControlLoss, Endpoint, Epoch, Grant, Health, Heartbeat, Incarnation, InstanceStatus, Member,
-    Millis, NodeId, Note, PledgeRequest, Presence, PrimaryState, Report, ServerId, ServiceName,
+use tenure_core::failover::{
+    Grant, Heartbeat, InstanceStatus, PledgeRequest, Presence, PrimaryState,
+};
+use tenure_core::records::{ControlLoss, Health, Report};
+use tenure_core::values::{
+    Endpoint, Epoch, Incarnation, Member, Millis, NodeId, Note, ServerId, ServiceName,
 };
 use tenure_proto::v1::{self, watch_response::Kind};
 use tonic::Status;
@@ -51,9 +54,9 @@ fn beat(sequence: u64) -> Heartbeat {
         permits: vec![],
         has_uncovered_pledges: false,
         linked: false,
-        data: Some(tenure_core::DataId(7)),
+        data: Some(tenure_core::values::DataId(7)),
         stalled: Millis(0),
-        writes: tenure_core::Writes::Unknown,
+        writes: tenure_core::failover::Writes::Unknown,
         sees_primary: None,
         reaches: None,
         rebuild: None,
@@ -77,7 +80,7 @@ fn beat(sequence: u64) -> Heartbeat {
 fn grant(server: ServerId, number: u64) -> Grant {
     Grant {
         server,
-        high_water_mark: tenure_core::HighWaterMark {
+        high_water_mark: tenure_core::recovery::HighWaterMark {
             term: 1,
             grant: number,
             ..Default::default()
@@ -91,7 +94,7 @@ fn grant(server: ServerId, number: u64) -> Grant {
         drift_permille: 10,
         control_loss: ControlLoss::Pledge,
         pledge_max: Millis(0),
-        lifecycle: tenure_core::Lifecycle::Active,
+        lifecycle: tenure_core::records::Lifecycle::Active,
         directives: vec![],
     }
 }
@@ -150,7 +153,7 @@ async fn a_slow_peer_spares_the_followers_until_the_leader_misses_a_heartbeat() 
     until(&cluster, "three sessions", |inner| inner.sayings.len() == 3).await;
     for (sequence, servers) in [(1, 3), (2, 1), (3, 3)] {
         let mut beat = beat(sequence);
-        beat.statuses[0].report.role = Some((tenure_core::InstanceRole::Peer, Epoch(0)));
+        beat.statuses[0].report.role = Some((tenure_core::records::InstanceRole::Peer, Epoch(0)));
         sessions.heartbeat(beat);
         until(&cluster, "the heartbeat arrived", |cluster| {
             heard(cluster, sequence).len() >= servers

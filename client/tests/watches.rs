@@ -10,7 +10,8 @@ use fake::{
 };
 use std::time::Duration;
 use tenure_client::{Client, Error, Options, Watch, WatchEvent};
-use tenure_core::{Filter, Key, NodeId, Record, Revision, ServiceName};
+use tenure_core::state::{Filter, Key, Record};
+use tenure_core::values::{NodeId, Revision, ServiceName};
 use tenure_proto::v1::{self, watch_response::Kind};
 
 /// Options with timeouts far longer than any test needs.

@@ -2,10 +2,12 @@
 //! write.
 
 use crate::fixture::*;
-use tenure_core::{
-    Assignment, Command, Created, Epoch, Instance, InstanceRole, Lifecycle, Loss, NodeId, Outcome,
-    PinKind, Policy, RejectCode, Report, Revision, ServiceKind, Subject, limits::IN_SYNC_MAX,
+use tenure_core::records::{
+    Assignment, Instance, InstanceRole, Lifecycle, PinKind, Policy, Report, ServiceKind, Subject,
 };
+use tenure_core::state::{Command, Created, Outcome, RejectCode};
+use tenure_core::values::limits::IN_SYNC_MAX;
+use tenure_core::values::{Epoch, Loss, NodeId, Revision};
 
 use Expect::{Changes, Nothing, Rejects};
 

@@ -2,10 +2,10 @@
 
 use crate::{fixture::*, promotions::said};
 use std::sync::Arc;
-use tenure_core::{
-    Automation, Command, Epoch, Key, Millis, NodeId, Pause, Record, RejectCode, Rejoin, Returned,
-    Revision, Scope, Subject, Timeline, Timestamp, limits::PAUSES_MAX,
-};
+use tenure_core::records::{Automation, Pause, Rejoin, Returned, Scope, Subject, Timeline};
+use tenure_core::state::{Command, Key, Record, RejectCode};
+use tenure_core::values::limits::PAUSES_MAX;
+use tenure_core::values::{Epoch, Millis, NodeId, Revision, Timestamp};
 
 use Expect::{Changes, Nothing, Rejects};
 
@@ -273,7 +273,7 @@ fn pauses_are_bounded() {
         until: None,
         reason: note(""),
         modified: Revision(1),
-        kind: tenure_core::PauseKind::Operator,
+        kind: tenure_core::records::PauseKind::Operator,
     };
     for number in 0..PAUSES_MAX {
         world.state.put(Record::Pause(Arc::new(Pause {
@@ -350,8 +350,8 @@ fn below_level_1_all_of_these_are_rejected() {
 fn the_history_says_what_was_decided() {
     let mut world = paused();
     world.must(crate::promotions::with(|said| {
-        said.account.fence = tenure_core::FenceProof::Confirmed;
-        (said.account.completeness, said.acks) = (tenure_core::Completeness::Equal, 0);
+        said.account.fence = tenure_core::records::FenceProof::Confirmed;
+        (said.account.completeness, said.acks) = (tenure_core::records::Completeness::Equal, 0);
     }));
     world.must(Command::SetPause {
         scope: on_node(3),

@@ -1,10 +1,10 @@
 //! Batches: several commands, all or none.
 
 use crate::fixture::*;
-use tenure_core::{
-    ClientId, Command, Epoch, HistoryEvent, Key, Lifecycle, NodeId, Policy, RejectCode, Revision,
-    ServiceKind, Subject, limits::BATCH_COMMANDS_MAX,
-};
+use tenure_core::records::{HistoryEvent, Lifecycle, Policy, ServiceKind, Subject};
+use tenure_core::state::{Command, Key, RejectCode};
+use tenure_core::values::limits::BATCH_COMMANDS_MAX;
+use tenure_core::values::{ClientId, Epoch, NodeId, Revision};
 
 use Expect::{Changes, Nothing, Rejects};
 
@@ -83,7 +83,7 @@ fn a_batch_that_undoes_itself_changes_nothing() {
         Command::SetPin {
             node: id(1),
             expected: None,
-            kind: tenure_core::PinKind::Up,
+            kind: tenure_core::records::PinKind::Up,
             until: None,
             reason: note(""),
         },

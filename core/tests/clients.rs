@@ -1,9 +1,8 @@
 //! Registrations of clients.
 
 use crate::fixture::*;
-use tenure_core::{
-    ClientId, Command, Created, Key, LogIndex, Outcome, RejectCode, RequestId, Revision,
-};
+use tenure_core::state::{Command, Created, Key, Outcome, RejectCode, RequestId};
+use tenure_core::values::{ClientId, LogIndex, Revision};
 
 fn request(client: ClientId, sequence: u64) -> Option<RequestId> {
     Some(RequestId {

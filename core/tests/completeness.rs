@@ -5,10 +5,11 @@ use crate::{
     promotions::{account, heard, nodes},
 };
 use std::collections::BTreeSet;
-use tenure_core::{
-    Assignment, Cause, Command, Completeness, Epoch, FenceProof, Mode, NodeId, Outcome, Policy,
-    PrimaryPolicy, Revision,
+use tenure_core::records::{
+    Assignment, Cause, Completeness, FenceProof, Mode, Policy, PrimaryPolicy,
 };
+use tenure_core::state::{Command, Outcome};
+use tenure_core::values::{Epoch, NodeId, Revision};
 
 fn subsets(of: &BTreeSet<NodeId>) -> Vec<BTreeSet<NodeId>> {
     let mut all = vec![BTreeSet::new()];

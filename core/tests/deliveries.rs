@@ -1,8 +1,9 @@
 //! The history as the queue of the hooks.
 
 use crate::fixture::*;
-use tenure_core::limits::{DELIVERIES_MAX, HOOK_QUEUE_MAX};
-use tenure_core::{Command, HookName, Key, Revision, State};
+use tenure_core::state::{Command, Key, State};
+use tenure_core::values::limits::{DELIVERIES_MAX, HOOK_QUEUE_MAX};
+use tenure_core::values::{HookName, Revision};
 
 fn hook(name: &str) -> HookName {
     HookName::new(name).expect("a name")
@@ -70,8 +71,12 @@ fn the_hook_that_is_furthest_behind_makes_room_for_a_new_one() {
 #[test]
 fn routine_changes_push_no_entry_about_access_out() {
     let mut state = State::default();
-    let endpoint = |text| tenure_core::Endpoint::new(text).expect("an endpoint");
-    let (id, raft, api) = (tenure_core::ServerId(1), endpoint("a:1"), endpoint("a:2"));
+    let endpoint = |text| tenure_core::values::Endpoint::new(text).expect("an endpoint");
+    let (id, raft, api) = (
+        tenure_core::values::ServerId(1),
+        endpoint("a:1"),
+        endpoint("a:2"),
+    );
     apply(&mut state, Command::AdmitServer { id, raft, api });
     for number in 0..1_100 {
         apply(&mut state, add_node(&format!("node-{number}")));

@@ -2,21 +2,20 @@
 
 use crate::fixture::*;
 use tenure_core::copies::CopiesCommand;
-use tenure_core::recovery::{
-    AgentCounts, Census, LeaderContact, Lineage, PrimariesKnownTo, RecoveryStage, Signature,
-    Supersession,
+use tenure_core::failover::Heartbeat;
+use tenure_core::records::{
+    Lineage, Policy, PrimariesKnownTo, RecoveryStage, Scope, ServiceKind, Signature,
 };
-use tenure_core::{
-    Command, Created, Era, Heartbeat, Key, Moment, Note, Policy, RejectCode, Restore, Scope,
-    ServerId, ServiceKind, Timestamp,
-};
+use tenure_core::recovery::{AgentCounts, Census, LeaderContact, Supersession};
+use tenure_core::state::{Command, Created, Key, RejectCode, Restore};
+use tenure_core::values::{Era, Moment, Note, ServerId, Timestamp};
 
 fn restore(world: &mut World) {
     let restore = Restore {
         actor: Note::default(),
         stamp: Timestamp(1_000),
         lineage: Lineage(7),
-        identities: tenure_core::RestoredIdentities::Keep,
+        identities: tenure_core::state::RestoredIdentities::Keep,
         above: Era(0),
         gone: Default::default(),
     };
@@ -114,7 +113,9 @@ fn no_counter_reaches_the_numbers_of_the_next_era() {
     assert_eq!(world.must_reject(claim).code, RejectCode::NotFound);
     let mut node = (**world.state.find_node(&named("b")).expect("a node")).clone();
     node.incarnation = member(2, last).incarnation;
-    world.state.put(tenure_core::Record::Node(node.into()));
+    world
+        .state
+        .put(tenure_core::state::Record::Node(node.into()));
     assert_eq!(
         world.must_reject(join(2, last)).code,
         RejectCode::LimitReached
@@ -138,16 +139,16 @@ fn one_false_claim_cannot_use_up_the_eras() {
 #[test]
 fn people_read_a_small_number_beside_its_era() {
     for (integer, read, argument) in [(3, "3", "3"), (2_000_000_000_003, "3 of era 2", "2:3")] {
-        let epoch = tenure_core::Epoch(integer);
+        let epoch = tenure_core::values::Epoch(integer);
         assert_eq!(format!("{epoch:#}"), read);
         assert_eq!(epoch.to_string(), integer.to_string());
         assert_eq!(epoch.as_argument(), argument);
         for text in [argument, &epoch.to_string()] {
-            assert_eq!(tenure_core::Epoch::of_argument(text), Some(epoch));
+            assert_eq!(tenure_core::values::Epoch::of_argument(text), Some(epoch));
         }
     }
     for wrong in ["", "1:", "1:2:3", "4001:1", "1:1000000000000"] {
-        assert_eq!(tenure_core::Epoch::of_argument(wrong), None);
+        assert_eq!(tenure_core::values::Epoch::of_argument(wrong), None);
     }
 }
 
@@ -266,13 +267,13 @@ fn one_key_stops_no_restore_and_no_majority_stops_a_server_that_an_agent_follows
 #[test]
 fn a_restore_does_not_vouch_for_the_tables_of_a_removed_server() {
     let mut world = World::small();
-    let mut tables = tenure_core::SharedTables::new();
+    let mut tables = tenure_core::records::SharedTables::new();
     for (name, id, port) in [("dns", ServerId(11), 81), ("hooks", ServerId(12), 83)] {
         let (raft, api) = (endpoint(port), endpoint(port + 1));
         world.must(Command::AdmitServer { id, raft, api });
         tables.insert(
             name.to_owned(),
-            tenure_core::SharedTable {
+            tenure_core::records::SharedTable {
                 source: id,
                 text: None,
                 is_restored: false,

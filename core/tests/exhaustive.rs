@@ -6,10 +6,11 @@ use crate::{
     walk::claims,
 };
 use std::collections::{BTreeMap, BTreeSet};
-use tenure_core::{
-    Cause, Command, Completeness, Epoch, FenceProof, Key, Lifecycle, Member, Mode, NodeId, PinKind,
-    Policy, PrimaryPolicy, Revision, Scope, State, invariants,
+use tenure_core::records::{
+    Cause, Completeness, FenceProof, Lifecycle, Mode, PinKind, Policy, PrimaryPolicy, Scope,
 };
+use tenure_core::state::{Command, Key, State, invariants};
+use tenure_core::values::{Epoch, Member, NodeId, Revision};
 
 /// The length of the sequences when all are tried.
 const LENGTH: usize = 3;
@@ -32,7 +33,7 @@ fn at(state: &State, key: &Key) -> Revision {
     }
 }
 
-fn db() -> tenure_core::ServiceName {
+fn db() -> tenure_core::values::ServiceName {
     service("db")
 }
 

@@ -1,11 +1,17 @@
 //! A small cluster, built through commands only, and tables of commands that are tried on it.
 
 use std::collections::BTreeMap;
-use tenure_core::{
-    Applied, Attributes, Command, Created, DataId, Endpoint, Envelope, Epoch, Health, Incarnation,
-    Key, Lifecycle, Member, Membership, Mode, NodeId, NodeName, NodeRef, Note, Outcome, Policy,
-    PrimaryPolicy, Record, Reject, RejectCode, Report, RequestId, Revision, ServerId, ServiceKind,
-    ServiceName, State, Subject, Timestamp, Zone, invariants,
+use tenure_core::records::{
+    Health, Lifecycle, Membership, Mode, NodeRef, Policy, PrimaryPolicy, Report, ServiceKind,
+    Subject,
+};
+use tenure_core::state::{
+    Applied, Command, Created, Envelope, Key, Outcome, Record, Reject, RejectCode, RequestId,
+    State, invariants,
+};
+use tenure_core::values::{
+    Attributes, DataId, Endpoint, Epoch, Incarnation, Member, NodeId, NodeName, Note, Revision,
+    ServerId, ServiceName, Timestamp, Zone,
 };
 
 /// A state to which tests apply log entries.
@@ -105,7 +111,7 @@ impl World {
         self.at(&Key::Assignment(service(name)))
     }
 
-    pub fn client(&mut self) -> tenure_core::ClientId {
+    pub fn client(&mut self) -> tenure_core::values::ClientId {
         match self.must(Command::OpenClient) {
             Some(Created::Client(id)) => id,
             other => panic!("opening a client created {other:?}"),
@@ -163,7 +169,7 @@ impl World {
         world.must(Command::SetPin {
             node: id(3),
             expected: None,
-            kind: tenure_core::PinKind::Up,
+            kind: tenure_core::records::PinKind::Up,
             until: None,
             reason: Note::default(),
         });
@@ -172,12 +178,12 @@ impl World {
 }
 
 /// Settings with feature level 0. That level allows only the command that raises the level.
-pub fn level_0() -> tenure_core::Record {
-    let settings = tenure_core::Settings {
+pub fn level_0() -> tenure_core::state::Record {
+    let settings = tenure_core::records::Settings {
         feature_level: 0,
         ..Default::default()
     };
-    tenure_core::Record::Settings(settings.into())
+    tenure_core::state::Record::Settings(settings.into())
 }
 
 /// What a command is expected to do.

@@ -1,9 +1,9 @@
 //! Commands on instances.
 
 use crate::fixture::*;
-use tenure_core::{
-    Command, Incarnation, Lifecycle, NodeId, NodeRef, RejectCode, Report, Revision, Subject,
-};
+use tenure_core::records::{Lifecycle, NodeRef, Report, Subject};
+use tenure_core::state::{Command, RejectCode};
+use tenure_core::values::{Incarnation, NodeId, Revision};
 
 use Expect::{Changes, Nothing, Rejects};
 

@@ -10,10 +10,13 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use tenure_core::{
-    Applied, Command, Done, Epoch, Event, Key, LogIndex, NodeId, NodeRecord, Outcome, Record,
-    Reject, RejectCode, Revision, State, Subject, invariants::check_step, limits::IN_SYNC_MAX,
+use tenure_core::records::{NodeRecord, Subject};
+use tenure_core::state::invariants::check_step;
+use tenure_core::state::{
+    Applied, Command, Done, Event, Key, Outcome, Record, Reject, RejectCode, State,
 };
+use tenure_core::values::limits::IN_SYNC_MAX;
+use tenure_core::values::{Epoch, LogIndex, NodeId, Revision};
 
 /// The differences between two states, as `apply` would report them.
 fn difference(before: &State, after: &State) -> (Vec<Event>, Vec<Key>) {

@@ -1,7 +1,9 @@
 //! The order to leave, and the release of each instance.
 
 use crate::fixture::*;
-use tenure_core::{Command, Key, NodeId, PauseKind, RejectCode, Scope, Subject};
+use tenure_core::records::{PauseKind, Scope, Subject};
+use tenure_core::state::{Command, Key, RejectCode};
+use tenure_core::values::NodeId;
 
 use Expect::{Changes, Nothing, Rejects};
 
@@ -23,7 +25,7 @@ fn pause(world: &World) -> Command {
     Command::SetPause {
         scope: scope(),
         expected: world.state.pauses().get(&scope()).map(|now| now.modified),
-        until: Some(tenure_core::Timestamp(5)),
+        until: Some(tenure_core::values::Timestamp(5)),
         reason: note("a move"),
     }
 }

@@ -4,11 +4,10 @@ use crate::{
     fixture::*,
     promotions::{nodes, policy_of, said},
 };
-use tenure_core::{
-    Assignment, Command, Epoch, Key, Millis, Mode, NodeId, Outcome, Phase, Receipt, RejectCode,
-    Rejoin, Returned, Revision, Subject,
-    limits::{IN_SYNC_MAX, RECEIPTS_PER_SERVICE_MAX},
-};
+use tenure_core::records::{Assignment, Mode, Phase, Receipt, Rejoin, Returned, Subject};
+use tenure_core::state::{Command, Key, Outcome, RejectCode};
+use tenure_core::values::limits::{IN_SYNC_MAX, RECEIPTS_PER_SERVICE_MAX};
+use tenure_core::values::{Epoch, Millis, NodeId, Revision};
 
 use Expect::{Changes, Nothing, Rejects};
 
@@ -17,7 +16,7 @@ fn set(name: &str, epoch: u64, at: Revision, in_sync: &[u64], syncing: &[u64]) -
         service: service(name),
         epoch: Epoch(epoch),
         expected: at,
-        members: tenure_core::Membership {
+        members: tenure_core::records::Membership {
             identities: [].into(),
             ..membership(in_sync, syncing, 0)
         },
@@ -365,8 +364,12 @@ fn a_return_and_an_acknowledgement_are_noted() {
     world.must(acknowledge(2));
     assert_eq!(receipt(&world), after, "repeating it changes nothing");
     let history = world.state.history().values();
-    let noted =
-        history.filter(|entry| matches!(entry.what, tenure_core::HistoryEvent::Reviewed { .. }));
+    let noted = history.filter(|entry| {
+        matches!(
+            entry.what,
+            tenure_core::records::HistoryEvent::Reviewed { .. }
+        )
+    });
     assert_eq!(noted.count(), 1);
 }
 

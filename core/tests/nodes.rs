@@ -1,12 +1,11 @@
 //! Commands on nodes.
 
 use crate::fixture::*;
-use tenure_core::{
-    Attributes, Command, Created, Incarnation, Key, Lifecycle, NodeId, NodeRef, RejectCode,
-    Revision, Subject,
-    copies::{Checksum, CopiesCommand, ItemName, Placing, Reported},
-    limits::WEIGHT_MAX,
-};
+use tenure_core::copies::{Checksum, CopiesCommand, ItemName, Placing, Reported};
+use tenure_core::records::{Lifecycle, NodeRef, Subject};
+use tenure_core::state::{Command, Created, Key, RejectCode};
+use tenure_core::values::limits::WEIGHT_MAX;
+use tenure_core::values::{Attributes, Incarnation, NodeId, Revision};
 
 use Expect::{Changes, Nothing, Rejects};
 

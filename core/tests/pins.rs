@@ -1,7 +1,9 @@
 //! Commands on pins.
 
 use crate::fixture::*;
-use tenure_core::{Command, Key, NodeId, PinKind, RejectCode, Revision, Subject, Timestamp};
+use tenure_core::records::{PinKind, Subject};
+use tenure_core::state::{Command, Key, RejectCode};
+use tenure_core::values::{NodeId, Revision, Timestamp};
 
 use Expect::{Changes, Nothing, Rejects};
 

@@ -5,12 +5,19 @@ use crate::{
     promotions::{account, heard},
 };
 use std::sync::Arc;
-use tenure_core::{
-    Assignment, Automation, Cause, ClientId, ClientRecord, Completeness, Detail, Done, Epoch,
-    FenceProof, Incarnation, Instance, Key, Lifecycle, LogIndex, Loss, Millis, NodeId, NodeRecord,
-    Outcome, Pause, Pin, PinKind, Policy, PrimaryPolicy, Receipt, Record, Reject, RejectCode,
-    Revision, Scope, ServerId, ServerStatus, Service, ServiceKind, State, Subject, Timestamp,
-    limits::{CLIENT_WINDOW_MAX, PAUSES_MAX, RECEIPTS_PER_SERVICE_MAX, WEIGHT_MAX},
+use tenure_core::records::{
+    Assignment, Automation, Cause, Completeness, FenceProof, Instance, Lifecycle, NodeRecord,
+    Pause, Pin, PinKind, Policy, PrimaryPolicy, Receipt, Scope, ServerStatus, Service, ServiceKind,
+    Subject,
+};
+use tenure_core::state::{
+    ClientRecord, Detail, Done, Key, Outcome, Record, Reject, RejectCode, State,
+};
+use tenure_core::values::limits::{
+    CLIENT_WINDOW_MAX, PAUSES_MAX, RECEIPTS_PER_SERVICE_MAX, WEIGHT_MAX,
+};
+use tenure_core::values::{
+    ClientId, Epoch, Incarnation, LogIndex, Loss, Millis, NodeId, Revision, ServerId, Timestamp,
 };
 
 pub fn edited<T>(record: &mut T, edit: impl FnOnce(&mut T)) {
@@ -244,7 +251,7 @@ pub const BOUNDS: &[Plant] = &[
         change!(state, Service, Key::Service(service("sql")), |service| {
             service.policy = Policy::Primary(PrimaryPolicy {
                 replicas: 0,
-                mode: tenure_core::Mode::Strict { acks: 2 },
+                mode: tenure_core::records::Mode::Strict { acks: 2 },
                 ..PrimaryPolicy::default()
             });
         });
@@ -279,7 +286,7 @@ fn receipt(epoch: u64, from: Option<u64>, fence: FenceProof, completeness: Compl
 
 fn pause(state: &mut State, scope: Scope) {
     state.put(Record::Pause(Arc::new(Pause {
-        kind: tenure_core::PauseKind::Operator,
+        kind: tenure_core::records::PauseKind::Operator,
         scope,
         until: None,
         reason: note(""),
@@ -313,7 +320,7 @@ pub const DECISIONS: &[Plant] = &[
         "the lease limit is below the policy's lease",
         |state| {
             sql(state, |assignment| {
-                assignment.lease_limit = tenure_core::LeaseLimit::of(Millis(100))
+                assignment.lease_limit = tenure_core::records::LeaseLimit::of(Millis(100))
             });
         },
     ),

@@ -2,13 +2,13 @@
 
 use crate::fixture::*;
 use std::collections::BTreeSet;
-use tenure_core::decision::Evidence;
-use tenure_core::{
-    Account, Assignment, Cause, Command, Completeness, Considered, Epoch, FenceProof, HistoryId,
-    Lifecycle, Loss, Member, Mode, NodeId, PinKind, Policy, Position, PrimaryPolicy, RejectCode,
-    Subject, Timeline,
-    limits::{CONSIDERED_MAX, EVIDENCE_MAX, IN_SYNC_MAX},
+use tenure_core::records::{
+    Account, Assignment, Cause, Completeness, Considered, Evidence, FenceProof, Lifecycle, Mode,
+    PinKind, Policy, PrimaryPolicy, Subject, Timeline,
 };
+use tenure_core::state::{Command, RejectCode};
+use tenure_core::values::limits::{CONSIDERED_MAX, EVIDENCE_MAX, IN_SYNC_MAX};
+use tenure_core::values::{Epoch, HistoryId, Loss, Member, NodeId, Position};
 
 use Expect::{Changes, Rejects};
 

@@ -4,10 +4,11 @@ use crate::{
     fixture::*,
     promotions::{account, at, considered, heard, now, policy_of, resting_on, strict, with},
 };
-use tenure_core::{
-    Cause, Command, Completeness, Considered, Created, Epoch, FenceProof, HistoryId, Loss, Millis,
-    Mode, NodeId, Policy, Position, PrimaryPolicy, RejectCode, Subject,
+use tenure_core::records::{
+    Cause, Completeness, Considered, FenceProof, Mode, Policy, PrimaryPolicy, Subject,
 };
+use tenure_core::state::{Command, Created, RejectCode};
+use tenure_core::values::{Epoch, HistoryId, Loss, Millis, NodeId, Position};
 
 use Expect::{Changes, Rejects};
 

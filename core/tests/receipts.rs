@@ -2,11 +2,10 @@
 
 use crate::fixture::*;
 use crate::promotions::{nodes, now, policy_of, said, strict, with};
-use tenure_core::limits::RECEIPTS_PER_SERVICE_MAX;
-use tenure_core::{
-    Command, Completeness, Epoch, Millis, Mode, NodeId, Note, Policy, PrimaryPolicy, RejectCode,
-    Rejoin, Returned, Revision,
-};
+use tenure_core::records::{Completeness, Mode, Policy, PrimaryPolicy, Rejoin, Returned};
+use tenure_core::state::{Command, RejectCode};
+use tenure_core::values::limits::RECEIPTS_PER_SERVICE_MAX;
+use tenure_core::values::{Epoch, Millis, NodeId, Note, Revision};
 
 fn after_a_failover() -> World {
     let mut world = strict();
@@ -100,7 +99,10 @@ fn a_promotion_is_rejected_after_the_entry_that_voids_it() {
     assert_eq!(world.must_reject(promotion).code, RejectCode::Changed);
     let after = now(&world, "sql");
     let modified = after.modified;
-    assert_eq!(after, tenure_core::Assignment { modified, ..before });
+    assert_eq!(
+        after,
+        tenure_core::records::Assignment { modified, ..before }
+    );
 }
 
 #[test]

@@ -1,10 +1,9 @@
 //! Exactly once: a retried request is answered, not applied again.
 
 use crate::fixture::*;
-use tenure_core::{
-    ClientId, Command, Created, NodeId, Outcome, Reject, RejectCode, RequestId,
-    limits::{CLIENT_TEXT_BYTES_MAX, CLIENT_WINDOW_MAX},
-};
+use tenure_core::state::{Command, Created, Outcome, Reject, RejectCode, RequestId};
+use tenure_core::values::limits::{CLIENT_TEXT_BYTES_MAX, CLIENT_WINDOW_MAX};
+use tenure_core::values::{ClientId, NodeId};
 
 fn request(client: ClientId, sequence: u64, first_incomplete: u64) -> Option<RequestId> {
     Some(RequestId {

@@ -1,9 +1,10 @@
 //! Commands on the records of servers.
 
 use crate::fixture::*;
-use tenure_core::{
-    Command, Key, Record, RejectCode, ServerId, ServerStatus, Subject, limits::SERVERS_MAX,
-};
+use tenure_core::records::{ServerStatus, Subject};
+use tenure_core::state::{Command, Key, Record, RejectCode};
+use tenure_core::values::ServerId;
+use tenure_core::values::limits::SERVERS_MAX;
 
 use Expect::{Changes, Nothing, Rejects};
 

@@ -1,10 +1,12 @@
 //! Commands on services.
 
 use crate::fixture::*;
-use tenure_core::{
-    Command, CopiesPolicy, Epoch, Key, Loss, Millis, PeersPolicy, Policy, PrimaryPolicy,
-    RejectCode, Revision, ServiceKind, Subject, limits::SERVICES_MAX,
+use tenure_core::records::{
+    CopiesPolicy, PeersPolicy, Policy, PrimaryPolicy, ServiceKind, Subject,
 };
+use tenure_core::state::{Command, Key, RejectCode};
+use tenure_core::values::limits::SERVICES_MAX;
+use tenure_core::values::{Epoch, Loss, Millis, Revision};
 
 use Expect::{Changes, Nothing, Rejects};
 
@@ -26,7 +28,7 @@ fn remove(name: &str, expected: Revision) -> Command {
 fn contradictory() -> Policy {
     Policy::Primary(PrimaryPolicy {
         replicas: 0,
-        mode: tenure_core::Mode::Strict { acks: 2 },
+        mode: tenure_core::records::Mode::Strict { acks: 2 },
         ..PrimaryPolicy::default()
     })
 }
@@ -71,7 +73,7 @@ fn changing() {
         world.at_service("git"),
     );
     let patient = Policy::Primary(PrimaryPolicy {
-        mode: tenure_core::Mode::Asynchronous { max_loss: Some(10) },
+        mode: tenure_core::records::Mode::Asynchronous { max_loss: Some(10) },
         anti_flap_ms: Millis(1),
         outage_ms: Millis(0),
         ..PrimaryPolicy::default()

@@ -1,7 +1,9 @@
 //! Commands on the cluster's settings.
 
 use crate::fixture::*;
-use tenure_core::{Command, HistoryEvent, Key, RejectCode, Revision, Settings, Subject};
+use tenure_core::records::{HistoryEvent, Settings, Subject};
+use tenure_core::state::{Command, Key, RejectCode};
+use tenure_core::values::Revision;
 
 use Expect::{Changes, Nothing, Rejects};
 

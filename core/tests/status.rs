@@ -2,7 +2,9 @@
 //! has those on services.
 
 use crate::fixture::*;
-use tenure_core::{DiskUsage, Finding, Lifecycle, Millis, ServerId, Severity};
+use tenure_core::health::{DiskUsage, Finding, Severity};
+use tenure_core::records::Lifecycle;
+use tenure_core::values::{Millis, ServerId};
 
 fn lines(found: impl IntoIterator<Item = Finding>) -> Vec<String> {
     let line = |finding: Finding| {
@@ -18,7 +20,8 @@ fn lines(found: impl IntoIterator<Item = Finding>) -> Vec<String> {
 
 #[test]
 fn a_log_that_differs_or_lags_is_named() {
-    use tenure_core::{LogIndex, LogState};
+    use tenure_core::health::LogState;
+    use tenure_core::values::LogIndex;
     let log = |server, term, last, applied| LogState {
         server: ServerId(server),
         term,
@@ -47,7 +50,9 @@ fn a_log_that_differs_or_lags_is_named() {
 
 #[test]
 fn a_server_may_stop_only_if_a_majority_is_left_that_stores_entries() {
-    use tenure_core::{LogIndex, Note, Problem, Subject, stopping};
+    use tenure_core::health::{Problem, stopping};
+    use tenure_core::records::Subject;
+    use tenure_core::values::{LogIndex, Note};
     let (durable, committed) = (LogIndex(1), LogIndex(2));
     let faults = [
         Problem::NoAnswer(String::new()),

@@ -1,11 +1,11 @@
 //! Which steps of a store's plan may be taken, and what the journal records of the destructive ones
 //! (promise 11).
 
-use tenure_core::Timestamp;
-use tenure_core::store::{
+use tenure_core::failover::store::{
     Admitted, Aspect, Attempt, Intent, Intents, Maintenance, Planned, Precondition, Repair,
     StepKind, Withheld,
 };
+use tenure_core::values::Timestamp;
 
 const NOW: Timestamp = Timestamp(1_000_000);
 

@@ -1,9 +1,11 @@
 //! The row of a service is never more hopeful than its findings, or than the quorum.
 
-use tenure_core::summary::{
+use tenure_core::health::summary::{
     Quorum, Redundancy, RedundancyUnit, ServiceSummary, ServingState, Survival,
 };
-use tenure_core::{Finding, Problem, ServerId, Severity, Subject, stopping};
+use tenure_core::health::{Finding, Problem, Severity, stopping};
+use tenure_core::records::Subject;
+use tenure_core::values::ServerId;
 
 fn judged(unit: RedundancyUnit, findings: &[Finding], quorum: Quorum) -> (ServingState, Survival) {
     let mut summary = ServiceSummary {

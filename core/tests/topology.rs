@@ -1,10 +1,12 @@
 //! Topology: planned, applied, and then nothing is left to plan.
 
 use crate::fixture::*;
-use tenure_core::{
-    Attributes, Command, Lifecycle, NodeId, Outcome, PinKind, Policy, ServiceKind, Topology,
-    TopologyInstance, TopologyNode, TopologyPlan, TopologyService, topology,
+use tenure_core::records::{Lifecycle, PinKind, Policy, ServiceKind};
+use tenure_core::state::topology::{
+    self, Topology, TopologyInstance, TopologyNode, TopologyPlan, TopologyService,
 };
+use tenure_core::state::{Command, Outcome};
+use tenure_core::values::{Attributes, NodeId};
 
 fn blockers(plan: &TopologyPlan) -> Vec<String> {
     plan.blockers.iter().map(ToString::to_string).collect()
@@ -158,7 +160,7 @@ fn a_step_planned_on_an_older_state_is_rejected() {
     let plan = plan(&world, &other, false);
     world.must(join(2, 0));
     let reject = world.must_reject(plan.steps[0].command.clone());
-    assert_eq!(reject.code, tenure_core::RejectCode::Changed);
+    assert_eq!(reject.code, tenure_core::state::RejectCode::Changed);
 }
 
 /// The topology without node c, the store and the second web server.
@@ -232,8 +234,11 @@ fn all_can_be_removed_with_the_primaries() {
 fn a_service_whose_agents_run_its_primary_is_not_removed() {
     let mut world = set_up();
     let primary = world.state.assignment(&service("sql")).unwrap().primary;
-    let serving = tenure_core::Report {
-        role: Some((tenure_core::InstanceRole::Primary, tenure_core::Epoch(1))),
+    let serving = tenure_core::records::Report {
+        role: Some((
+            tenure_core::records::InstanceRole::Primary,
+            tenure_core::values::Epoch(1),
+        )),
         ..Default::default()
     };
     world.must(report("sql", primary.unwrap(), None, serving));

@@ -2,10 +2,11 @@
 
 use crate::fixture::*;
 use std::{collections::BTreeSet, fmt::Display};
-use tenure_core::{
-    Attributes, Command, ControlLoss, Digest, Endpoint, Filter, Health, InstanceRole, Key, Millis,
-    NodeId, NodeName, Note, Phase, Record, RecordKind, Revision, Scope, ServerStatus, ServiceName,
-    State, Zone, store::Observed,
+use tenure_core::failover::store::Observed;
+use tenure_core::records::{ControlLoss, Health, InstanceRole, Phase, Scope, ServerStatus};
+use tenure_core::state::{Command, Filter, Key, Record, RecordKind, State};
+use tenure_core::values::{
+    Attributes, Digest, Endpoint, Millis, NodeId, NodeName, Note, Revision, ServiceName, Zone,
 };
 
 /// The display text of each thing. Checks that all differ.

@@ -5,14 +5,12 @@ use crate::v1;
 use crate::v1::admit_response::Right;
 use bytes::Bytes;
 use tenure_core::access::{Denied, ItemRight};
-use tenure_core::{
-    NodeId,
-    controller::{RebalanceProgress, RepairProgress, VerifyProgress},
-    copies::{
-        Accepted, Checksum, CopiesRefusal, CopyState, Item, ItemName, Located, Reported,
-        StorageNodeState, Summary,
-    },
+use tenure_core::copies::{
+    Accepted, Checksum, CopiesRefusal, CopyState, Item, ItemName, Located, Reported,
+    StorageNodeState, Summary,
 };
+use tenure_core::failover::controller::{RebalanceProgress, RepairProgress, VerifyProgress};
+use tenure_core::values::NodeId;
 
 /// Converts a checksum for the wire. Empty bytes mean none.
 #[must_use]

@@ -1,7 +1,9 @@
 //! Converts between the fields of a list or watch request and the core's [`Filter`].
 
 use crate::{ParseError, v1};
-use tenure_core::{Filter, RecordKind, ServiceName, limits::SERVICES_MAX};
+use tenure_core::state::{Filter, RecordKind};
+use tenure_core::values::ServiceName;
+use tenure_core::values::limits::SERVICES_MAX;
 
 /// Parses the fields `kinds` and `services` of a request; an empty one restricts nothing.
 ///

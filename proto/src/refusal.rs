@@ -3,7 +3,9 @@
 
 use crate::v1::{self, refusal::Reason};
 use prost::{Message, Name};
-use tenure_core::{Endpoint, Reject, ServerId, controller::Blocker};
+use tenure_core::failover::decision::Blocker;
+use tenure_core::state::Reject;
+use tenure_core::values::{Endpoint, ServerId};
 
 /// The message `google.rpc.Status`. It is defined here, because Tenure needs nothing else from that
 /// package.
@@ -128,7 +130,8 @@ pub fn blocker(refusal: &v1::Refusal) -> Option<(u32, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::{RejectCode, Subject};
+    use tenure_core::records::Subject;
+    use tenure_core::state::RejectCode;
     use tonic::Code;
 
     #[test]

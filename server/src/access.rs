@@ -9,7 +9,7 @@
 //! |---|---|
 //! | The TLS handshake proves that the caller owns a key. The acceptor limits the resources that anonymous clients can use. | `proto/src/net/tls.rs`, `proto/src/net/acceptor.rs` |
 //! | For each request, the authorizer looks the key up in the state. It refuses any method that has no row in its table. | `api/authorizer.rs` |
-//! | One pure function decides whether a command is allowed, both before the command is proposed and again in `apply`. | `core/src/rules.rs` |
+//! | One pure function decides whether a command is allowed, both before the command is proposed and again in `apply`. | `core/src/state/authorization.rs` |
 //! | Servers close the connections of keys that are no longer valid, and pass the key of the certificate authority (CA) to each other. | `api/access/reconcile.rs` |
 //! | The owner of a key replaces it in three steps, and a crash between any two of them locks nobody out. | `client/src/access/renew.rs` |
 //!
@@ -34,7 +34,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use tenure_core::access::{AccessProblem, Denied, Fingerprint, Principal};
-use tenure_core::{Finding, Millis, ServerId, State, Subject};
+use tenure_core::health::Finding;
+use tenure_core::records::Subject;
+use tenure_core::state::State;
+use tenure_core::values::{Millis, ServerId};
 use tenure_identity::Presented;
 use tenure_proto::net::{Acceptor, Admission, Connections, HttpVersion, Remote, Security};
 use tenure_storage::StateReader;

@@ -3,8 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, OnceLock};
 
-use tenure_core::Note;
 use tenure_core::access::Principal;
+use tenure_core::values::Note;
 use tenure_identity::Presented;
 use tenure_proto::net::Remote;
 use tonic::Request;

@@ -8,7 +8,7 @@
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
-use tenure_core::{Moment, Timestamp};
+use tenure_core::values::{Moment, Timestamp};
 
 /// The machine counts as having slept when the clocks differ by this many more microseconds than
 /// before.

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tenure_core::ServerId;
+use tenure_core::values::ServerId;
 use thiserror::Error;
 
 use crate::error::Peer;

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use openraft::errors::{ClientWriteError, ForwardToLeader};
-use tenure_core::{Command, LogIndex, Millis, NodeId, Outcome, ServerId, State};
+use tenure_core::state::{Command, Outcome, State};
+use tenure_core::values::{LogIndex, Millis, NodeId, ServerId};
 use tenure_storage::StateReader;
 use tenure_storage::types::{Payload, ServerAddr, TypeConfig};
 use tokio::runtime::Handle;
@@ -297,7 +298,7 @@ impl Consensus {
     }
 
     /// The disk of this server's data directory. The error says why the directory cannot be found.
-    pub(crate) fn disk(&self) -> Result<tenure_core::DiskUsage, String> {
+    pub(crate) fn disk(&self) -> Result<tenure_core::health::DiskUsage, String> {
         self.0.space.disk()
     }
 

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::controller::{
-    Blocker, Controller, CopiesProgress, Explanation, Forecast, Hearing, Moved, OperatorRequest,
-    ServerContext,
-};
 use tenure_core::copies::ItemName;
-use tenure_core::{
-    Command, Millis, Moment, NodeId, Reject, Revision, ServiceName, State, Timestamp,
+use tenure_core::failover::controller::{
+    Controller, CopiesProgress, Hearing, Moved, OperatorRequest, ServerContext,
 };
+use tenure_core::failover::decision::Blocker;
+use tenure_core::health::{Explanation, Forecast};
+use tenure_core::state::{Command, Reject, State};
+use tenure_core::values::{Millis, Moment, NodeId, Revision, ServiceName, Timestamp};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;

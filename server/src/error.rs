@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use tenure_core::{Reject, ServerId};
+use tenure_core::state::Reject;
+use tenure_core::values::ServerId;
 use thiserror::Error;
 
 /// A server of the group, and where it is reached.

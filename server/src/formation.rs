@@ -183,7 +183,7 @@ async fn initialize(servers: &[Peer], raft: &Raft) -> Result<(), String> {
     match raft.initialize(members).await {
         Ok(()) => {
             tracing::info!(
-                servers = tenure_core::wording::join(&ids, ", "),
+                servers = tenure_core::values::grammar::join(&ids, ", "),
                 "formed a new cluster"
             );
             Ok(())

@@ -14,7 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
-use tenure_core::{Command, HistoryEntry, Millis, Revision, State, Timestamp};
+use tenure_core::records::HistoryEntry;
+use tenure_core::state::{Command, State};
+use tenure_core::values::{Millis, Revision, Timestamp};
 use tokio::time::{sleep, timeout};
 
 use crate::clock;

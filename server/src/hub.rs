@@ -11,9 +11,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tenure_core::controller::ControllerInput;
+use tenure_core::failover::Heartbeat;
+use tenure_core::failover::controller::ControllerInput;
 use tenure_core::recovery::{Allegiance, Census};
-use tenure_core::{Heartbeat, Member, NodeId, ServerId};
+use tenure_core::values::{Member, NodeId, ServerId};
 use tenure_proto::v1;
 
 mod disks;

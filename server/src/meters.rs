@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
-use tenure_core::{Cause, Epoch, HookName, Millis, Phase, Receipt, ServiceName, Timeline, buckets};
+use tenure_core::records::{Cause, Phase, Receipt, Timeline};
+use tenure_core::values::{Epoch, HookName, Millis, ServiceName, buckets};
 use tenure_storage::LogReader;
 
 use crate::config::hooks::Hook;
@@ -107,7 +108,7 @@ impl Meters {
 
     /// The age of the latest scheduled backup, and why the next one is missing. None while all is
     /// well.
-    pub(crate) fn late_backup(&self) -> Option<(tenure_core::Millis, String)> {
+    pub(crate) fn late_backup(&self) -> Option<(tenure_core::values::Millis, String)> {
         self.rare.lock().backups.as_ref()?.late()
     }
 

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::{DiskUsage, Millis};
+use tenure_core::health::DiskUsage;
+use tenure_core::values::Millis;
 use tenure_proto::raft as pb;
 use tokio::time::Instant;
 

@@ -270,7 +270,7 @@ async fn open(config: &ServerConfig) -> Result<Opened, StartError> {
         };
         let store = Storage::open(&directory, options)?;
         let level = store.reader.read(|state| state.settings().feature_level);
-        if level > tenure_core::Settings::FEATURE_LEVEL_SUPPORTED {
+        if level > tenure_core::records::Settings::FEATURE_LEVEL_SUPPORTED {
             return Err(StartError::Finalized(level));
         }
         past.begin(store.log.reader().durable_batch())?;

@@ -12,10 +12,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use tenure_core::access::Fingerprint;
-use tenure_core::recovery::Lineage;
-use tenure_core::{
-    Endpoint, Era, NodeName, Note, Restore, RestoredIdentities, ServerStatus, State, Topology,
-};
+use tenure_core::records::{Lineage, ServerStatus};
+use tenure_core::state::topology::Topology;
+use tenure_core::state::{Restore, RestoredIdentities, State};
+use tenure_core::values::{Endpoint, Era, NodeName, Note};
 use tenure_host::secret;
 use tenure_identity::PrivateKey;
 use tenure_storage::{Backup, DirectoryOwner, Label, types::ServerAddr};

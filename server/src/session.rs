@@ -6,7 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
-use tenure_core::{Ask, Heartbeat, Member, Millis, Settings};
+use tenure_core::failover::Heartbeat;
+use tenure_core::records::Settings;
+use tenure_core::state::Ask;
+use tenure_core::values::{Member, Millis};
 use tenure_proto::refusal::{because, status};
 use tenure_proto::v1::{self, member_message, refusal::Reason, server_message};
 use tokio::time::timeout;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use tenure_core::{Epoch, ServiceName};
+use tenure_core::values::{Epoch, ServiceName};
 use tracing::Span;
 
 /// The span of the leader's work on a service. Agents use the same span, so one search finds a

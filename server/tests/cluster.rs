@@ -4,7 +4,7 @@
 use crate::support;
 
 use support::{Cluster, add_node, eventually};
-use tenure_core::ServerId;
+use tenure_core::values::ServerId;
 use tenure_proto::v1::{self, discovery_client::DiscoveryClient, refusal::Reason};
 use tenure_server::{MembershipError, ProposeError};
 

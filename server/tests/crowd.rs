@@ -78,7 +78,7 @@ async fn the_raft_port_drops_anonymous_clients_and_keeps_servers() {
     let cluster = Cluster::formed(1).await;
     let address = cluster.running[&1].raft_addr().to_string();
     let identity = pb::Identity {
-        feature_level: tenure_core::Settings::FEATURE_LEVEL_SUPPORTED,
+        feature_level: tenure_core::records::Settings::FEATURE_LEVEL_SUPPORTED,
         cluster: "test".into(),
         from: 2,
         to: 1,

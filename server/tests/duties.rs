@@ -4,7 +4,9 @@
 use crate::support;
 
 use support::{Cluster, eventually, payload};
-use tenure_core::{Command, Note, Outcome, Scope, Settings, Timestamp};
+use tenure_core::records::{Scope, Settings};
+use tenure_core::state::{Command, Outcome};
+use tenure_core::values::{Note, Timestamp};
 
 #[test]
 fn a_new_cluster_binds_its_servers_before_the_last_one_starts() {
@@ -52,7 +54,7 @@ fn only_expired_pauses_are_removed() {
             until,
             reason: Note::new("moving racks").expect("short"),
         };
-        let node = Scope::Node(tenure_core::NodeId(1));
+        let node = Scope::Node(tenure_core::values::NodeId(1));
         cluster.write("a").await;
         let over = pause(Scope::Cluster, Some(Timestamp(1)));
         let primary_state = pause(node.clone(), Some(Timestamp(u64::MAX)));

@@ -6,7 +6,8 @@ use crate::support;
 use std::time::Duration;
 
 use support::{Cluster, add_node, eventually, peer};
-use tenure_core::{Reject, RejectCode, ServerId};
+use tenure_core::state::{Reject, RejectCode};
+use tenure_core::values::ServerId;
 use tenure_server::{MembershipError, Peer, ProposeError};
 
 /// Adds a server through the current leader.
@@ -221,7 +222,7 @@ fn a_server_that_moved_is_followed() {
         cluster.sees(2, "b").await;
         for id in 1..=3 {
             eventually("clients find the new address", || async {
-                let record = |state: &tenure_core::State| {
+                let record = |state: &tenure_core::state::State| {
                     let server = state.servers().get(&ServerId(2))?;
                     (server.api.as_str() == new.api).then_some(())
                 };

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use support::{BOUND, Cluster, eventually};
-use tenure_core::ServerId;
+use tenure_core::values::ServerId;
 use tenure_server::{Server, StartError};
 
 fn copy(from: &Path, to: &Path) {

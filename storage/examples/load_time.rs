@@ -13,10 +13,9 @@ use std::time::{Duration, Instant};
 
 use futures::stream;
 use openraft::storage::{RaftLogStorageExt, RaftStateMachine};
-use tenure_core::{
-    Attributes, Command, Endpoint, Envelope, NodeId, NodeName, NodeRef, Note, PeersPolicy, Policy,
-    ServiceName, Timestamp,
-};
+use tenure_core::records::{NodeRef, PeersPolicy, Policy};
+use tenure_core::state::{Command, Envelope};
+use tenure_core::values::{Attributes, Endpoint, NodeId, NodeName, Note, ServiceName, Timestamp};
 use tenure_storage::format::encode_command;
 use tenure_storage::types::{Entry, EntryPayload, Payload, log_id};
 use tenure_storage::{DataDirectory, DirectoryOwner, Storage, StorageOptions};

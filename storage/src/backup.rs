@@ -16,7 +16,9 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
-use tenure_core::{LogIndex, Record, Settings, State, Timestamp};
+use tenure_core::records::Settings;
+use tenure_core::state::{Record, State};
+use tenure_core::values::{LogIndex, Timestamp};
 
 use crate::format::Meta;
 use crate::image::{Entries, part, push};

@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
-use tenure_core::Envelope;
+use tenure_core::state::Envelope;
 use thiserror::Error;
 
 mod key;
@@ -118,7 +118,7 @@ pub fn decode_command(bytes: &[u8]) -> Result<Envelope, FormatError> {
 pub(crate) fn decode_applicable(bytes: &[u8]) -> Result<Envelope, FormatError> {
     let envelope = decode_command(bytes)?;
     match envelope.command.raised_level() {
-        Some(level) if level > tenure_core::Settings::FEATURE_LEVEL_SUPPORTED => {
+        Some(level) if level > tenure_core::records::Settings::FEATURE_LEVEL_SUPPORTED => {
             Err(FormatError::UnknownLevel(level))
         }
         Some(_) | None => Ok(envelope),

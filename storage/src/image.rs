@@ -26,7 +26,7 @@ use std::fmt;
 use std::path::Path;
 
 use parking_lot::{Mutex, MutexGuard};
-use tenure_core::State;
+use tenure_core::state::State;
 
 mod checkpoint;
 mod db;

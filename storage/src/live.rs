@@ -6,7 +6,8 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use tenure_core::{Applied, Done, Envelope, Key, LogIndex, Outcome, Record, Revision, Ring, State};
+use tenure_core::state::{Applied, Done, Envelope, Key, Outcome, Record, Ring, State};
+use tenure_core::values::{LogIndex, Revision};
 use tokio::sync::watch;
 
 use crate::format::Meta;

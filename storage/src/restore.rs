@@ -11,7 +11,8 @@ use std::path::Path;
 
 use openraft::storage::RaftLogStorage;
 use openraft::{EntryPayload, RaftLogReader};
-use tenure_core::{LogIndex, State};
+use tenure_core::state::State;
+use tenure_core::values::LogIndex;
 
 use crate::directory;
 use crate::directory::replacement::{COMMITTED, finish_locked, move_if_present};

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
-use tenure_core::Outcome;
+use tenure_core::state::Outcome;
 
 use crate::files;
 use crate::format::decode_applicable;

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use tenure_core::{Compacted, Digest, EventBatch, LogIndex, Record, Revision, State};
+use tenure_core::state::{Compacted, EventBatch, Record, State};
+use tenure_core::values::{Digest, LogIndex, Revision};
 use tokio::sync::watch;
 
 use crate::format::{encode_key, encode_record};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use tenure_core::State;
+use tenure_core::state::State;
 use thiserror::Error;
 
 use crate::directory::DataDirectory;

@@ -50,7 +50,7 @@ openraft::declare_raft_types!(
     /// How openraft is used here: opaque commands in, outcomes out, one leader per term.
     pub TypeConfig:
         D = Payload,
-        R = tenure_core::Outcome,
+        R = tenure_core::state::Outcome,
         NodeId = ServerId,
         Node = ServerAddr,
         LeaderId = leader_id_std::LeaderId<Self::Term, Self::NodeId>,

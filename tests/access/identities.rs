@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use tenure_client::access::{Enrolled, Invitation, JoinDetails, TokenOptions};
 use tenure_client::{Client, Consistency, Credentials, Error};
 use tenure_core::access::{AccessRole, Principal};
-use tenure_core::{NodeId, Policy, Revision, ServiceKind, ServiceName};
+use tenure_core::records::{Policy, ServiceKind};
+use tenure_core::values::{NodeId, Revision, ServiceName};
 use tenure_identity::{CredentialsFile, PrivateKey, Signer};
 use testkit::cluster::{Cluster, Options, Timing, binary};
 use testkit::deployment::{config::CLUSTER, operator};
@@ -148,8 +149,8 @@ pub fn service(name: &str) -> ServiceName {
     ServiceName::new(name).expect("a name")
 }
 
-pub fn endpoint(at: impl Display) -> tenure_core::Endpoint {
-    tenure_core::Endpoint::new(&at.to_string()).expect("an address")
+pub fn endpoint(at: impl Display) -> tenure_core::values::Endpoint {
+    tenure_core::values::Endpoint::new(&at.to_string()).expect("an address")
 }
 
 pub fn node_of(credentials: &Credentials) -> NodeId {

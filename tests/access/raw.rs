@@ -3,7 +3,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use futures::stream;
 use tenure_client::Credentials;
-use tenure_core::NodeId;
+use tenure_core::values::NodeId;
 use tenure_proto::net::Channel;
 use tenure_proto::net::Security;
 use tenure_proto::v1;

@@ -1,7 +1,8 @@
 //! A server passes a call on for a client that reaches only one address, with that client's rights.
 
 use tenure_client::{Client, Consistency, Target};
-use tenure_core::{ServerId, access::AccessRole};
+use tenure_core::access::AccessRole;
+use tenure_core::values::ServerId;
 use tenure_proto::net::Security;
 use tenure_proto::v1::{RaftStatusRequest, admin_client::AdminClient};
 use testkit::cluster::Options;
@@ -49,7 +50,7 @@ async fn a_call_reaches_the_named_server_with_the_rights_of_its_caller() {
         .await
         .expect("the health");
     refused(
-        admin.execute(tenure_core::Command::OpenClient).await,
+        admin.execute(tenure_core::state::Command::OpenClient).await,
         "user ann",
     );
     refused(admin.checkpoint(Target::Id(ServerId(1))).await, "user ann");

@@ -113,7 +113,7 @@ async fn thaw(release: &Path) -> Deployment {
         .await;
     // The file of a proxy's routes is named after the proxy's address.
     let [old, new] = ["127.255.0.", &network].map(|network| {
-        let mut address = tenure_core::Digest::new();
+        let mut address = tenure_core::values::Digest::new();
         address.update(format!("{network}1:6380").as_bytes());
         format!("agent/proxies/cache.primary.durable.{address}.json")
     });

@@ -10,9 +10,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures::{StreamExt, stream};
 use tenure_client::{Client, Credentials};
 use tenure_core::access::{AccessRecord, AccessRole, Principal};
-use tenure_core::{
-    Command, Era, Health, Incarnation, Member, Millis, Record, Report, Revision, Timestamp,
-};
+use tenure_core::records::{Health, Report};
+use tenure_core::state::{Command, Record};
+use tenure_core::values::{Era, Incarnation, Member, Millis, Revision, Timestamp};
 use tenure_identity::{CredentialsFile, PrivateKey, Signer, Succession};
 use tenure_proto::v1;
 use tenure_server::Backup;
@@ -254,7 +254,7 @@ async fn gain_nothing(server: &Machine, stolen: &Stolen, era: Era) {
                 .await,
             "needs the role admin",
         );
-        let needs = tenure_core::recovery::RecoveryNeeds::in_era(era);
+        let needs = tenure_core::health::RecoveryNeeds::in_era(era);
         let gone = ["web-1".parse().expect("a name")].into();
         for word in needs
             .confirmation(gone)

@@ -5,7 +5,7 @@ use std::cell::Cell;
 
 use prost::Message;
 use tenure_client::{Consistency, Credentials};
-use tenure_core::Epoch;
+use tenure_core::values::Epoch;
 use tenure_proto::net::Security;
 use tenure_proto::v1;
 use testkit::cluster::{Cluster, Options};
@@ -137,7 +137,7 @@ async fn no_write_fails_through_a_forged_exit_and_a_rotation() {
             cluster
                 .client()
                 .admin()
-                .execute(tenure_core::Command::Batch(Vec::new()))
+                .execute(tenure_core::state::Command::Batch(Vec::new()))
                 .await
                 .expect("a write to the log");
         }
@@ -206,7 +206,7 @@ async fn a_failover_and_a_join_succeed_among_anonymous_clients_on_every_port() {
     let receipt = WAIT.eventually("a failover", moved).await;
     assert_eq!(
         (receipt.epoch, receipt.account.cause),
-        (Epoch(2), tenure_core::Cause::Exited)
+        (Epoch(2), tenure_core::records::Cause::Exited)
     );
     WAIT.eventually(
         "the end of each anonymous client's connection",
@@ -246,7 +246,7 @@ async fn an_agent_finds_the_servers_of_its_credentials_when_those_in_its_file_ar
             .ok()?;
         history
             .iter()
-            .any(|entry| matches!(entry.what, tenure_core::HistoryEvent::Joined(_)))
+            .any(|entry| matches!(entry.what, tenure_core::records::HistoryEvent::Joined(_)))
             .then_some(())
     };
     WAIT.eventually("the agent's join", joined).await;

@@ -9,10 +9,9 @@ use prost::Message;
 use tenure_client::access::{JoinDetails, TokenOptions};
 use tenure_client::{Consistency, Credentials, pledge};
 use tenure_core::access::AccessRole;
-use tenure_core::{
-    Command, Epoch, Filter, Incarnation, Member, Millis, NodeId, Note, PledgeRequest, Record,
-    ServerId,
-};
+use tenure_core::failover::PledgeRequest;
+use tenure_core::state::{Command, Filter, Record};
+use tenure_core::values::{Epoch, Incarnation, Member, Millis, NodeId, Note, ServerId};
 use tenure_identity::{CredentialsFile, JoinToken, Signer};
 use tenure_proto::net::{Security, TlsIdentity};
 use tenure_proto::{raft, v1};
@@ -80,7 +79,7 @@ pub fn pledge_request(of: NodeId, leaseholder: NodeId) -> PledgeRequest {
 fn request(method: &str) -> Vec<u8> {
     let service = "blobs".to_owned();
     let identity = Some(raft::Identity {
-        feature_level: tenure_core::Settings::FEATURE_LEVEL_SUPPORTED,
+        feature_level: tenure_core::records::Settings::FEATURE_LEVEL_SUPPORTED,
         cluster: "test".to_owned(),
         from: 3,
         to: 1,

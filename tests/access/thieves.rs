@@ -5,7 +5,9 @@ use tenure_client::access::TokenOptions;
 use tenure_client::pledge::{self, PledgeSender};
 use tenure_client::{Consistency, Credentials, FailoverOptions};
 use tenure_core::access::AccessRole;
-use tenure_core::{Command, Filter, Incarnation, NodeId, Record, ServiceKind};
+use tenure_core::records::ServiceKind;
+use tenure_core::state::{Command, Filter, Record};
+use tenure_core::values::{Incarnation, NodeId};
 use tenure_proto::raft;
 use testkit::cluster::{Cluster, Options, admin::server_credentials};
 
@@ -250,7 +252,7 @@ fn nobody_can_pose_as_a_server_or_read_its_secrets() {
             .expect("a port");
         let made_up = raw::security(&cluster.forge(&cluster.ca(), "server/9"));
         let identity = Some(raft::Identity {
-            feature_level: tenure_core::Settings::FEATURE_LEVEL_SUPPORTED,
+            feature_level: tenure_core::records::Settings::FEATURE_LEVEL_SUPPORTED,
             cluster: "test".to_owned(),
             from: 9,
             to: 1,

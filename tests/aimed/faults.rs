@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use tenure_client::Resolved;
-use tenure_core::{Epoch, Health, NodeRef, Note, decision::Fact};
+use tenure_core::failover::decision::Fact;
+use tenure_core::records::{Health, NodeRef};
+use tenure_core::values::{Epoch, Note};
 use testkit::deployment::{NODES, config::node_name, operator};
 use testkit::failover::relay::LinkFault;
 use testkit::store::Store;

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use tenure_client::ReseedOptions;
-use tenure_core::controller::{Blocker, BlockerKind};
-use tenure_core::{Epoch, Ground, NodeRef, Receipt};
+use tenure_core::failover::decision::{Blocker, BlockerKind};
+use tenure_core::records::{Ground, NodeRef, Receipt};
+use tenure_core::values::Epoch;
 use testkit::deployment::{NODES, config::node_name, operator};
 use testkit::failover::writer::Protocol;
 use testkit::store::Store;

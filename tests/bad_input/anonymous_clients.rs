@@ -2,7 +2,7 @@
 //! `tests/access` checks.
 
 use futures::stream;
-use tenure_core::Record;
+use tenure_core::state::Record;
 use tenure_proto::net::Channel;
 use tenure_proto::raft as pb;
 use tenure_proto::raft::link_request::Body;
@@ -22,7 +22,7 @@ const STREAMS: usize = 2_000;
 
 fn identity(cluster: &str, from: u64, to: u64, directory_id: usize) -> Option<pb::Identity> {
     Some(pb::Identity {
-        feature_level: tenure_core::Settings::FEATURE_LEVEL_SUPPORTED,
+        feature_level: tenure_core::records::Settings::FEATURE_LEVEL_SUPPORTED,
         cluster: cluster.to_owned(),
         from,
         to,

@@ -1,7 +1,9 @@
 //! A disk that has no room left: a small file system for one server's data.
 
 use tenure_client::Error;
-use tenure_core::{Attributes, Command, Key, Problem};
+use tenure_core::health::Problem;
+use tenure_core::state::{Command, Key};
+use tenure_core::values::Attributes;
 use testkit::cluster::registers::Register;
 use testkit::cluster::{Cluster, Options, SETTLE_BOUND, until};
 use testkit::small_disk::SmallDisk;

@@ -182,7 +182,8 @@ fn a_wrong_server_at_an_address_gets_nothing_and_the_others_go_on() {
         )
         .await;
         let api = &list[2].api;
-        let calls = testkit::cluster::Calls::new(tenure_core::ServerId(4), api, &Security::Plain);
+        let calls =
+            testkit::cluster::Calls::new(tenure_core::values::ServerId(4), api, &Security::Plain);
         assert_eq!(
             calls.digest().await.expect("it answers for itself").applied,
             0,

@@ -1,6 +1,6 @@
 //! Invalid requests.
 
-use tenure_core::Key;
+use tenure_core::state::Key;
 use tenure_proto::net::Channel;
 use tenure_proto::v1::command::Kind;
 use tenure_proto::v1::refusal::Reason;

@@ -6,7 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use tenure_client::Consistency;
-use tenure_core::{Automation, Epoch, NodeRef, ServiceName};
+use tenure_core::records::{Automation, NodeRef};
+use tenure_core::values::{Epoch, ServiceName};
 use testkit::cluster::{Cluster, Options};
 use testkit::deployment::config::{self, AgentFile, node_name};
 use testkit::deployment::{NODES, operator};

@@ -6,7 +6,8 @@
 
 use std::net::SocketAddr;
 
-use tenure_core::{Health, ServiceName};
+use tenure_core::records::Health;
+use tenure_core::values::ServiceName;
 use testkit::cluster::{Cluster, Options};
 use testkit::deployment::operator;
 use testkit::failover::network::Host;

@@ -8,8 +8,8 @@ use crate::search::Readable;
 use crate::set::{Element, Node, PerNode, Set, Write};
 use stateright::{Model, Property};
 use std::fmt;
-use tenure_core::protocol::{Holding, check_first};
-use tenure_core::{HistoryId, Position};
+use tenure_core::failover::protocol::{Holding, check_first};
+use tenure_core::values::{HistoryId, Position};
 
 /// What an instance has before the service starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

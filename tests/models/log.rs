@@ -5,12 +5,16 @@ use crate::rules::{Rule, Rules};
 use crate::set::{Element, Node, PerNode, Set};
 use std::collections::{BTreeMap, BTreeSet};
 use std::{fmt, sync::Arc};
-use tenure_core::{
-    Account, Assignment, Attributes, Cause, Command, DataBound, DataBounds, DataId, DataIdentity,
-    Endpoint, Envelope, Epoch, FenceProof, HistoryId, Incarnation, LeaseLimit, Lifecycle, Member,
-    Membership, Millis, NodeId, NodeName, NodeRecord, NodeRef, Note, Outcome, Policy, Position,
-    PrimaryPolicy, Record, Replacement, ServiceName, Settings, State, Timeline, Timestamp,
-    protocol::{Candidate, FailoverDecision, FailoverInput},
+use tenure_core::failover::protocol::{Candidate, FailoverDecision, FailoverInput};
+use tenure_core::records::{
+    Account, Assignment, Cause, DataBound, DataBounds, DataIdentity, FenceProof, LeaseLimit,
+    Lifecycle, Membership, NodeRecord, NodeRef, Policy, PrimaryPolicy, Replacement, Settings,
+    Timeline,
+};
+use tenure_core::state::{Command, Envelope, Outcome, Record, State};
+use tenure_core::values::{
+    Attributes, DataId, Endpoint, Epoch, HistoryId, Incarnation, Member, Millis, NodeId, NodeName,
+    Note, Position, ServiceName, Timestamp,
 };
 
 /// The fields of an [`Assignment`] that the protocol reads. It lacks the revision, which would make
@@ -302,7 +306,7 @@ impl Cluster {
     fn propose(
         &self,
         mut state: State,
-        command: impl Fn(tenure_core::Revision) -> Command,
+        command: impl Fn(tenure_core::values::Revision) -> Command,
     ) -> Option<Proposal> {
         let (service, mut expected) = (self.service.clone(), state.revision());
         let next = self.commit(&mut state.clone(), command(expected))?;
@@ -340,13 +344,13 @@ fn apply(state: &mut State, command: Command) -> Outcome {
 /// The receipt of the old primary's own promotion. `apply` reads only where it was chosen.
 fn earlier_receipt(input: &FailoverInput<'_>, account: &Account) -> Record {
     let to = input.assignment.primary.expect("a primary is assigned");
-    let considered = vec![tenure_core::Considered {
+    let considered = vec![tenure_core::records::Considered {
         node: to.node,
         position: input.chosen_at.clone(),
         passed_over: None,
         restarted: false,
     }];
-    Record::Receipt(Arc::new(tenure_core::Receipt {
+    Record::Receipt(Arc::new(tenure_core::records::Receipt {
         service: input.assignment.service.clone(),
         epoch: input.assignment.epoch,
         from: None,

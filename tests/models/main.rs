@@ -25,7 +25,7 @@ mod set;
 use members::Subject;
 use rules::{Rule, Rules};
 use search::History;
-use tenure_core::Mode;
+use tenure_core::records::Mode;
 
 const PAGE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),

@@ -7,7 +7,7 @@
 use crate::members::Subject;
 use crate::search::{History, shortest};
 use crate::{addresses, first, leases, members, recovery};
-use tenure_core::Mode;
+use tenure_core::records::Mode;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {

@@ -1,7 +1,7 @@
 //! The alert rules and the dashboard, as promtool reads them.
 
 use serde_json::{Value, json};
-use tenure_core::RunbookCode;
+use tenure_core::health::RunbookCode;
 use testkit::tools;
 
 use super::scrape::piped;

@@ -5,7 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use serde_json::{Value, json};
-use tenure_core::{Epoch, Phase};
+use tenure_core::records::Phase;
+use tenure_core::values::Epoch;
 use testkit::cluster::Options;
 use testkit::deployment::operator;
 use testkit::store::Store as _;

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::net::TcpStream;
 
-use tenure_core::{Command, Policy, PrimaryPolicy, ServerId};
+use tenure_core::records::{Policy, PrimaryPolicy};
+use tenure_core::state::Command;
+use tenure_core::values::ServerId;
 use tenure_proto::net::Security;
 use testkit::cluster::{Calls, Cluster};
 use testkit::failover::network::Host;

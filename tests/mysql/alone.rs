@@ -202,7 +202,7 @@ pub async fn two_replicas_are_copied_from_a_primary_whose_commits_wait_for_them(
 async fn the_successor_fences_a_primary_whose_agent_is_gone(dialect: Dialect) {
     let mut deployment = Deployment::of(Plan::on(dialect).production_timing()).await;
     deployment
-        .decide_by(|automation| automation.agent_grace = tenure_core::Millis(2_000))
+        .decide_by(|automation| automation.agent_grace = tenure_core::values::Millis(2_000))
         .await;
     let (primary, epoch) = deployment.primary().await;
     let (address, load) = (deployment.address(primary), deployment.busy().await);

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable as _;
-use tenure_core::Severity;
+use tenure_core::health::Severity;
 use testkit::deployment::config::proxy;
 use testkit::failover::network::Host;
 use testkit::mariadb::config::{OPERATOR, SERVICE, WRITER};

@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use tenure_core::{Rejoin, ServiceName};
+use tenure_core::records::Rejoin;
+use tenure_core::values::ServiceName;
 pub use testkit::deployment::config::node_name as name;
 use testkit::failover::network::Host;
 use testkit::mariadb::config::{Files, OPERATOR, SERVICE};

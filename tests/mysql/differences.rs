@@ -1,7 +1,8 @@
 //! GTID sets that differ, and work of others that is in the way. Nothing is lost, and nothing is
 //! copied on a guess.
 
-use tenure_core::{Lifecycle, NodeId, NodeRef, Note};
+use tenure_core::records::{Lifecycle, NodeRef};
+use tenure_core::values::{NodeId, Note};
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;

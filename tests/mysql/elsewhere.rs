@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use tenure_core::Lifecycle;
+use tenure_core::records::Lifecycle;
 use testkit::mariadb::config::AGENT;
 
 use super::deployment::{Deployment, Plan, eventually, rounds_of_copies};

@@ -2,8 +2,8 @@
 
 use std::process::{Child, Command, Stdio};
 
-use tenure_core::controller::BlockerKind;
-use tenure_core::{Endpoint, Epoch};
+use tenure_core::failover::decision::BlockerKind;
+use tenure_core::values::{Endpoint, Epoch};
 use testkit::mariadb::config::{OPERATOR, WRITER};
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
@@ -30,7 +30,7 @@ impl Deployment {
             // A long error of the link can fill the remark. The rest is then a finding of its own.
             let findings = self.client.admin().findings(&self.service).await;
             let warns = findings.iter().flatten().any(|finding| {
-                matches!(&finding.what, tenure_core::Problem::InstanceWarns { node: of, warning }
+                matches!(&finding.what, tenure_core::health::Problem::InstanceWarns { node: of, warning }
                     if *of == testkit::deployment::config::node_name(node) && warning.contains(word))
             });
             (warns || self.remark(node).await.contains(word)).then_some(())
@@ -138,7 +138,7 @@ impl Deployment {
     async fn accounts_are_put_right(&self, primary: u64) {
         let replica = self.address(primary % 3 + 1);
         let endpoint = Endpoint::new(&replica.to_string()).expect("an endpoint");
-        let mut digest = tenure_core::Digest::new();
+        let mut digest = tenure_core::values::Digest::new();
         digest.update(endpoint.as_str().as_bytes());
         let account = format!("tenure-replica-{digest}");
         let column = |user: &str, [mariadb, mysql]: [&str; 2]| match self.plan.dialect {

@@ -6,8 +6,11 @@ use std::task::Poll;
 
 use tenure_agent::driver::InstanceAt;
 use tenure_client::store::Reconciler;
-use tenure_core::store::{Acks, Aspect, Goal, PrimaryGoal, Proof, StoreRequest};
-use tenure_core::{Endpoint, Epoch, Millis, NodeId, Rejoin, ReplicaKind};
+use tenure_core::failover::store::{
+    Acks, Aspect, Goal, PrimaryGoal, Proof, ReplicaKind, StoreRequest,
+};
+use tenure_core::records::Rejoin;
+use tenure_core::values::{Endpoint, Epoch, Millis, NodeId};
 use testkit::mariadb::config::{AGENT, OPERATOR};
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;

@@ -1,7 +1,7 @@
 //! MariaDB goes on after a fault of its logs, as if nothing had happened.
 
 use tenure_client::ReseedOptions;
-use tenure_core::decision::{Blocker, ProofGap};
+use tenure_core::failover::decision::{Blocker, ProofGap};
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
 

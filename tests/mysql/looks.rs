@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use tenure_core::{Automation, Millis};
+use tenure_core::records::Automation;
+use tenure_core::values::Millis;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
 

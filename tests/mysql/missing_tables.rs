@@ -1,7 +1,7 @@
 //! Tables that no binary log has, so that equal GTIDs do not mean equal data.
 
-use tenure_core::NodeId;
-use tenure_core::store::{Maintenance, StoreRequest};
+use tenure_core::failover::store::{Maintenance, StoreRequest};
+use tenure_core::values::NodeId;
 use testkit::mariadb::dialect::Dialect;
 
 use super::deployment::{ALL, Deployment, Plan};
@@ -97,7 +97,11 @@ async fn a_clone_destroys_tables_that_the_primary_lacks_only_on_an_order() {
     driver.set_maintenance(Maintenance::Off);
     for request in [
         StoreRequest::Rebuild(epoch),
-        deployment.following_as(tenure_core::ReplicaKind::Reader, primary, epoch),
+        deployment.following_as(
+            tenure_core::failover::store::ReplicaKind::Reader,
+            primary,
+            epoch,
+        ),
     ] {
         deployment.act(&mut driver, &request).await;
     }

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use mysql_async::Row;
 use tenure_client::ReseedOptions;
-use tenure_core::NodeRef;
+use tenure_core::records::NodeRef;
 use testkit::failover::moment::Moment;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::dialect::Dialect;

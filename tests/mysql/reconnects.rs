@@ -1,7 +1,9 @@
 //! A MariaDB replica loses its connection while its acknowledgements matter.
 
-use tenure_core::controller::Blocker;
-use tenure_core::{Command, Millis, Note, Scope};
+use tenure_core::failover::decision::Blocker;
+use tenure_core::records::Scope;
+use tenure_core::state::Command;
+use tenure_core::values::{Millis, Note};
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
 

@@ -4,8 +4,8 @@ use std::fs::DirEntry;
 use std::time::Instant;
 
 use mysql_async::Row;
-use tenure_core::store::StoreRequest;
-use tenure_core::{Completeness, Mode, ReplicaKind};
+use tenure_core::failover::store::{ReplicaKind, StoreRequest};
+use tenure_core::records::{Completeness, Mode};
 use testkit::failover::moment::Moment;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::dialect::Dialect;
@@ -297,7 +297,7 @@ pub async fn a_replica_that_looks_healthy_is_rebuilt_on_an_order(dialect: Dialec
         start.display()
     );
     let mut driver = deployment.bare_driver(3, &settings);
-    driver.set_maintenance(tenure_core::store::Maintenance::Off);
+    driver.set_maintenance(tenure_core::failover::store::Maintenance::Off);
     deployment
         .act(&mut driver, &StoreRequest::Rebuild(epoch))
         .await;

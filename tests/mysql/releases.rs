@@ -1,7 +1,7 @@
 //! What Tenure leaves behind must go on working without it.
 
 use mysql_async::Row;
-use tenure_core::Millis;
+use tenure_core::values::Millis;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;

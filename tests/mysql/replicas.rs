@@ -1,7 +1,8 @@
 //! Unusable replicas: those that have broken or need a copy, and those that are far behind.
 
-use tenure_core::decision::ReplicaState;
-use tenure_core::{Cause, Epoch};
+use tenure_core::failover::decision::ReplicaState;
+use tenure_core::records::Cause;
+use tenure_core::values::Epoch;
 use testkit::mariadb::config::{KEEPER, OPERATOR};
 
 use super::deployment::{Deployment, Plan, eventually, rounds};
@@ -118,7 +119,7 @@ pub async fn a_replica_that_is_far_behind_is_passed_over_or_waited_for(dialect: 
         load.acknowledged(1_000).await;
         println!(
             "{}",
-            tenure_core::wording::join(&deployment.explained().await.facts, "\n")
+            tenure_core::values::grammar::join(&deployment.explained().await.facts, "\n")
         );
         // This fails if the session, and with it the lock, is gone.
         lock.tell("DO 0").await;
@@ -186,7 +187,7 @@ pub async fn a_delayed_replica_follows_each_primary_and_acknowledges_nothing(dia
 pub async fn a_replica_that_applies_too_late_gets_no_reads(dialect: Dialect) {
     let mut deployment = Deployment::of_store(dialect).await;
     deployment
-        .policy(|policy| policy.max_lag_ms = tenure_core::Millis(2_000))
+        .policy(|policy| policy.max_lag_ms = tenure_core::values::Millis(2_000))
         .await;
     let load = deployment.busy().await;
     let checks = deployment.agent(3).checks().expect("an address");

@@ -1,6 +1,6 @@
 //! The health says so as soon as a server would take writes after a restart.
 
-use tenure_core::Severity;
+use tenure_core::health::Severity;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;

@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use tenure_client::store::Reconciler;
-use tenure_core::Presence;
-use tenure_core::store::{Aspect, Goal, Maintenance, StoreRequest};
+use tenure_core::failover::Presence;
+use tenure_core::failover::store::{Aspect, Goal, Maintenance, StoreRequest};
 use testkit::mariadb::config::{AGENT, OPERATOR};
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;

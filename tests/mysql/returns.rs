@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use tenure_core::Rejoin;
+use tenure_core::records::Rejoin;
 use testkit::mariadb::config::{OPERATOR, WRITER};
 use testkit::mariadb::link;
 use tokio::task::JoinHandle;

@@ -1,6 +1,6 @@
 //! The policy of a running service changes. Its primary follows the new policy.
 
-use tenure_core::{Cause, Mode};
+use tenure_core::records::{Cause, Mode};
 use testkit::failover::moment::Moment;
 use testkit::mariadb::config::{OPERATOR, WRITER};
 use testkit::mariadb::dialect::Dialect;

@@ -1,6 +1,6 @@
 //! From empty servers to a service with all the settings that a policy of no loss needs.
 
-use tenure_core::controller::BlockerKind;
+use tenure_core::failover::decision::BlockerKind;
 use testkit::mariadb::config::{OPERATOR, WRITER};
 use testkit::mariadb::link;
 use testkit::mariadb::writer::TABLE;

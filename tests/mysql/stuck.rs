@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 
-use tenure_core::Cause;
+use tenure_core::records::Cause;
 use testkit::mariadb::config::{KEEPER, OPERATOR, WRITER};
 use testkit::mariadb::link;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_core::controller::BlockerKind;
+use tenure_core::failover::decision::BlockerKind;
 use testkit::failover::moment::Moment;
 use testkit::mariadb::config::{AGENT, KEEPER, OPERATOR, WRITER};
 use testkit::mariadb::link;

@@ -53,8 +53,10 @@ async fn a_weakened_wait_for_replicas_is_restored_and_nothing_is_lost() {
             message.expect("set");
             let facts = deployment
                 .until("the agent reports the change", || async {
-                    let facts =
-                        tenure_core::wording::join(&deployment.explained().await.facts, "\n");
+                    let facts = tenure_core::values::grammar::join(
+                        &deployment.explained().await.facts,
+                        "\n",
+                    );
                     facts.contains(said).then_some(facts)
                 })
                 .await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_core::{Cause, FenceProof};
+use tenure_core::records::{Cause, FenceProof};
 use testkit::failover::moment::Moment;
 use testkit::failover::network::Place;
 

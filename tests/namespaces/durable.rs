@@ -7,8 +7,8 @@ mod sentinel;
 
 use std::time::Duration;
 
-use tenure_core::controller::Blocker;
-use tenure_core::{Note, ServiceName};
+use tenure_core::failover::decision::Blocker;
+use tenure_core::values::{Note, ServiceName};
 use testkit::deployment::{config::proxy, operator};
 use testkit::seeded::number;
 use testkit::store::Store as _;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use tenure_core::{Automation, Cause, ControlLoss, Millis, ServiceName};
+use tenure_core::records::{Automation, Cause, ControlLoss};
+use tenure_core::values::{Millis, ServiceName};
 use testkit::failover::moment::Moment;
 use testkit::seeded::number;
 use testkit::store::Store as _;
@@ -274,7 +275,7 @@ fn ten_services_lose_the_node_of_their_primaries_together() {
 }
 
 /// One failover since `epoch`, proven lossless.
-async fn one_receipt(trial: &Trial, service: &ServiceName, epoch: tenure_core::Epoch) {
+async fn one_receipt(trial: &Trial, service: &ServiceName, epoch: tenure_core::values::Epoch) {
     let (_, next) = trial.settled(service).await;
     let receipt = trial.receipt(service, next).await;
     println!("{service}: {:?}", receipt.account.timeline);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tenure_core::ServiceName;
+use tenure_core::values::ServiceName;
 use testkit::failover::follower::Follower;
 use testkit::failover::moment::Moment;
 use testkit::failover::trace::Trace;

@@ -4,7 +4,8 @@
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
 
-use tenure_core::{Automation, Epoch, Millis, Receipt, ServiceName};
+use tenure_core::records::{Automation, Receipt};
+use tenure_core::values::{Epoch, Millis, ServiceName};
 use testkit::Error;
 use testkit::cluster::{Cluster, Options};
 use testkit::deployment::operator;

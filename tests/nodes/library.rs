@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use tenure_client::{Client, Lease, Node, NodeError, Role};
-use tenure_core::{Millis, Note, Policy, ServiceKind, access};
+use tenure_core::access;
+use tenure_core::records::{Policy, ServiceKind};
+use tenure_core::values::{Millis, Note};
 
 use testkit::cluster::{Cluster, Options};
 

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
-use tenure_core::{FenceProof, Millis, Note, Policy, PrimaryPolicy};
+use tenure_core::records::{FenceProof, Policy, PrimaryPolicy};
+use tenure_core::values::{Millis, Note};
 use testkit::cluster::{Cluster, Options};
 use testkit::failover::network::Host;
 

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use tenure_core::access::AccessRole;
-use tenure_core::{Note, Policy, PrimaryPolicy, ServiceKind};
+use tenure_core::records::{Policy, PrimaryPolicy, ServiceKind};
+use tenure_core::values::Note;
 use testkit::cluster::binary;
 use testkit::cluster::{Cluster, Options};
 use testkit::deployment::config::node_name;
@@ -107,7 +108,7 @@ async fn the_replicated_store_loses_no_word_that_it_has_acknowledged() {
         panic!("a primary's policy")
     };
     let policy = PrimaryPolicy {
-        anti_flap_ms: tenure_core::Millis(0),
+        anti_flap_ms: tenure_core::values::Millis(0),
         ..usual
     };
     cluster.add_service("words", Policy::Primary(policy)).await;

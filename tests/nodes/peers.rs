@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
-use tenure_core::{PeersPolicy, Policy};
+use tenure_core::records::{PeersPolicy, Policy};
 use testkit::cluster::{Cluster, Options};
 use testkit::failover::network::Host;
 

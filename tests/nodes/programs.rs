@@ -4,7 +4,9 @@ use std::{net::SocketAddr, path::Path};
 
 use tenure_client::{Client, Credentials};
 use tenure_core::access::AccessRole;
-use tenure_core::{Policy, PrimaryPolicy, ServiceName, Severity};
+use tenure_core::health::Severity;
+use tenure_core::records::{Policy, PrimaryPolicy};
+use tenure_core::values::ServiceName;
 use testkit::cluster::{Cluster, Options, Timing};
 use testkit::deployment::operator;
 use testkit::failover::network::Host;
@@ -166,7 +168,7 @@ impl Programs for Cluster {
                 .await
                 .map_err(|error| error.to_string())?;
             let assignment = seen.assignment.as_ref().ok_or("no assignment")?;
-            let is_ready = |instance: &&tenure_core::Instance| {
+            let is_ready = |instance: &&tenure_core::records::Instance| {
                 let is_current = seen.nodes.iter().any(|node| {
                     node.id == instance.node && node.incarnation == instance.reported_in
                 });

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
-use tenure_core::Note;
+use tenure_core::values::Note;
 use tenure_dice::Dice;
 use testkit::cluster::{Cluster, Options};
 use testkit::failover::network::{Network, Place, enter_new};

@@ -3,7 +3,8 @@
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use tenure_core::{Severity, access::AccessRole};
+use tenure_core::access::AccessRole;
+use tenure_core::health::Severity;
 use testkit::cluster::{Cluster, Options};
 use testkit::failover::network::Host;
 use tokio::{io::AsyncWriteExt, process::Command};

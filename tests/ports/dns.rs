@@ -2,7 +2,7 @@
 
 use std::net::UdpSocket;
 
-use tenure_core::{Health, PeersPolicy, Policy};
+use tenure_core::records::{Health, PeersPolicy, Policy};
 use testkit::cluster::Options;
 
 use super::rig::{Raw, Rig, SERVICE, dig, shows};

@@ -3,7 +3,7 @@
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 
-use tenure_core::Health;
+use tenure_core::records::Health;
 use testkit::cluster::Options;
 use testkit::failover::network::Host;
 use testkit::process::Process;

@@ -4,9 +4,9 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 
 use tenure_client::Resolved;
-use tenure_core::{
-    Command, Endpoint, Health, Lifecycle, NodeId, NodeRef, Note, Policy, Report, ServiceName,
-};
+use tenure_core::records::{Health, Lifecycle, NodeRef, Policy, Report};
+use tenure_core::state::Command;
+use tenure_core::values::{Endpoint, NodeId, Note, ServiceName};
 use testkit::cluster::{Cluster, Options};
 use testkit::failover::network::Host;
 

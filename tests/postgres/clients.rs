@@ -246,7 +246,7 @@ async fn without_the_guard_a_proxy_becomes_durable_by_itself() {
     let only_that = format!("1 session of app@127.0.0.1, such as pid {pid}.");
     deployment.named(&only_that).await;
     drop(beside);
-    deployment.judged(tenure_core::Severity::Ok).await;
+    deployment.judged(tenure_core::health::Severity::Ok).await;
 
     let is_saved = |path: &std::path::Path| {
         std::fs::read_to_string(path).is_ok_and(|text| text.contains("tenure_barrier"))

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use tenure_core::Rejoin;
+use tenure_core::records::Rejoin;
 use testkit::failover::network::Host;
 use testkit::postgres::config::Files;
 use testkit::postgres::link;

@@ -3,7 +3,8 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown, symlink};
 
-use tenure_core::{Millis, Severity};
+use tenure_core::health::Severity;
+use tenure_core::values::Millis;
 use testkit::postgres::config::{SERVICE, create_owners_directory};
 use testkit::store::Store as _;
 

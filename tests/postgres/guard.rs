@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_core::Severity;
+use tenure_core::health::Severity;
 use testkit::postgres::config::{OPERATOR, Version};
 use testkit::postgres::link;
 use tokio::task::JoinHandle;

@@ -1,7 +1,10 @@
 //! Which standby takes over, and what a primary does while others are away.
 
-use tenure_core::decision::{Blocker, ReplicaState};
-use tenure_core::{Cause, Command, Millis, Mode, Note, Scope, Severity};
+use tenure_core::failover::decision::{Blocker, ReplicaState};
+use tenure_core::health::Severity;
+use tenure_core::records::{Cause, Mode, Scope};
+use tenure_core::state::Command;
+use tenure_core::values::{Millis, Note};
 use testkit::failover::moment::Moment;
 use testkit::http;
 use testkit::postgres::{config::SERVICE, link};

@@ -1,6 +1,7 @@
 //! For which standbys the commits wait in each mode.
 
-use tenure_core::{Cause, Mode, Severity};
+use tenure_core::health::Severity;
+use tenure_core::records::{Cause, Mode};
 
 use super::deployment::{Deployment, Plan};
 use super::sessions::others;

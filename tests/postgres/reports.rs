@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tenure_client::FailoverOptions;
-use tenure_core::{Cause, Millis};
+use tenure_core::records::Cause;
+use tenure_core::values::Millis;
 use testkit::failover::moment::Moment;
 use testkit::postgres::link;
 use tokio::task::JoinSet;

@@ -3,7 +3,7 @@
 use std::os::unix::fs::MetadataExt as _;
 
 use tenure_client::{FailoverOptions, ReseedOptions};
-use tenure_core::{Cause, Health, Receipt, Rejoin};
+use tenure_core::records::{Cause, Health, Receipt, Rejoin};
 use testkit::postgres::link;
 
 use super::deployment::{ALL, Deployment, Load, Plan};

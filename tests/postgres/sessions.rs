@@ -3,8 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use rustix::process::{Pid, Signal, kill_process};
-use tenure_core::decision::BlockerKind;
-use tenure_core::{Command, Instance, NodeId};
+use tenure_core::failover::decision::BlockerKind;
+use tenure_core::records::Instance;
+use tenure_core::state::Command;
+use tenure_core::values::NodeId;
 use testkit::postgres::config::{OPERATOR, WRITER, create_owners_directory};
 use testkit::postgres::link;
 use testkit::store::Store as _;

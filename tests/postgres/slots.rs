@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use tenure_core::{Cause, Severity};
+use tenure_core::health::Severity;
+use tenure_core::records::Cause;
 use testkit::postgres::config::Version;
 
 use super::deployment::{ALL, Deployment, Plan};

@@ -3,7 +3,8 @@
 use std::io::Write as _;
 
 use tenure_client::ReseedOptions;
-use tenure_core::{Cause, Health, Severity};
+use tenure_core::health::Severity;
+use tenure_core::records::{Cause, Health};
 use testkit::postgres::config::Version;
 use tokio_postgres::Client;
 

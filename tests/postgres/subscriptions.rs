@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use tenure_core::Severity;
+use tenure_core::health::Severity;
 use testkit::postgres::config::Version;
 use testkit::postgres::link;
 use testkit::postgres::server::Postgres;

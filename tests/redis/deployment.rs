@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use redis::{RedisResult, Value};
-use tenure_core::ServiceName;
+use tenure_core::values::ServiceName;
 use testkit::failover::network::Host;
 use testkit::launcher::Launcher;
 use testkit::redis::writer::Set;

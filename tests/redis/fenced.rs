@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use redis::Value;
-use tenure_core::{ControlLoss, Millis, Mode};
+use tenure_core::records::{ControlLoss, Mode};
+use tenure_core::values::Millis;
 
 use super::deployment::Load;
 use super::deployment::{Deployment, eventually};

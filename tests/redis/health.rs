@@ -1,7 +1,8 @@
 //! The health names what Redis itself says, and is OK again once the cause is gone (promise 10).
 
-use tenure_core::Severity::{self, Critical, Warning};
-use tenure_core::{Cause, Epoch};
+use tenure_core::health::Severity::{self, Critical, Warning};
+use tenure_core::records::Cause;
+use tenure_core::values::Epoch;
 
 use super::deployment::{Deployment, ask};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tenure_agent::Proxies;
-use tenure_core::Mode;
+use tenure_core::records::Mode;
 use testkit::deployment::config::proxy;
 use testkit::failover::follower::Follower;
 use testkit::failover::network::Host;

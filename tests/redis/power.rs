@@ -11,8 +11,9 @@ use std::time::Instant;
 
 use tenure_client::FailoverOptions;
 use tenure_client::ops::{End, Scoped};
-use tenure_core::controller::BlockerKind;
-use tenure_core::{Cause, Completeness, Epoch, Mode, Note, Rejoin};
+use tenure_core::failover::decision::BlockerKind;
+use tenure_core::records::{Cause, Completeness, Mode, Rejoin};
+use tenure_core::values::{Epoch, Note};
 use testkit::redis::link::Info;
 use testkit::store::Store as _;
 use testkit::wait::Wait;

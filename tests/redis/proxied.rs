@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use tenure_core::Note;
+use tenure_core::values::Note;
 use testkit::deployment::config::proxy;
 use testkit::failover::follower::Follower;
 use testkit::failover::network::Host;

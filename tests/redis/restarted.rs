@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_core::Millis;
+use tenure_core::values::Millis;
 
 use super::deployment::ask;
 use super::deployment::{Deployment, eventually};

@@ -4,7 +4,8 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 
-use tenure_core::{Note, Rejoin};
+use tenure_core::records::Rejoin;
+use tenure_core::values::Note;
 
 use super::deployment::{Deployment, Plan, eventually, service};
 use super::deployment::{ask, ask_all, node};

@@ -1,6 +1,6 @@
 //! A Redis that runs but makes no progress.
 
-use tenure_core::Cause;
+use tenure_core::records::Cause;
 use testkit::redis::Redis;
 use tokio::sync::oneshot;
 

@@ -1,7 +1,7 @@
 //! Failed switchovers: the old primary keeps serving, and the leader says why.
 
-use tenure_core::Note;
-use tenure_core::controller::BlockerKind;
+use tenure_core::failover::decision::BlockerKind;
+use tenure_core::values::Note;
 
 use super::deployment::node;
 use super::deployment::{Deployment, ask, service};

@@ -1,7 +1,8 @@
 //! Two failovers in quick succession. The second depends on the in-sync set that the first left.
 
-use tenure_core::decision::{Blocker, BlockerKind, ProofGap};
-use tenure_core::{Cause, Completeness, NodeId};
+use tenure_core::failover::decision::{Blocker, BlockerKind, ProofGap};
+use tenure_core::records::{Cause, Completeness};
+use tenure_core::values::NodeId;
 
 use super::deployment::ask;
 use super::deployment::{DURABLE, Deployment, Plan, eventually};

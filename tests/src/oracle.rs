@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tenure_client::Client;
-use tenure_core::decision::{Blocker, BlockerKind, Fact};
-use tenure_core::{Millis, NodeName, ServiceName, Severity};
+use tenure_core::failover::decision::{Blocker, BlockerKind, Fact};
+use tenure_core::health::Severity;
+use tenure_core::values::{Millis, NodeName, ServiceName};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use tenure_client::{Client, Consistency};
-use tenure_core::Problem;
+use tenure_core::health::Problem;
 use tracing::field::Field;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
@@ -90,7 +90,7 @@ pub async fn first_unshown(client: Client) -> String {
             !all.iter()
                 .any(|finding| matches!(finding.what, Problem::Unheard(_)))
         });
-        let shown = findings.map(|all| tenure_core::wording::join(&all, "\n"));
+        let shown = findings.map(|all| tenure_core::values::grammar::join(&all, "\n"));
         if let Some(line) = unshown(
             &mut SERIES.lock().expect("no logger panics"),
             shown.as_deref(),

@@ -11,10 +11,10 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tenure_agent::driver::{self, InstanceAt};
 use tenure_client::store::Reconciler;
-use tenure_core::store::{
+use tenure_core::failover::store::{
     Acks, Aspect, FenceKind, Goal, Observed, PrimaryGoal, Proof, StoreRequest,
 };
-use tenure_core::{Endpoint, Epoch, Millis, NodeId, Position, ServiceName};
+use tenure_core::values::{Endpoint, Epoch, Millis, NodeId, Position, ServiceName};
 use testkit::deployment::config::STORES;
 use testkit::failover::trace::Outcome;
 use testkit::failover::writer::Protocol;
@@ -118,7 +118,7 @@ struct Node<S> {
 impl<S: Conforms> Node<S> {
     /// Behind the proxy, a store that is down does not refuse connections, so its driver would not
     /// start it. This does, at any moment, as a service manager might.
-    async fn observe(&mut self) -> tenure_core::store::Observation {
+    async fn observe(&mut self) -> tenure_core::failover::store::Observation {
         if S::FENCE == Fence::Restart {
             self.store.start().expect("it starts");
         }
@@ -128,7 +128,7 @@ impl<S: Conforms> Node<S> {
     /// Waits until a store that was fenced has a position again.
     async fn comes_back(&mut self) {
         let is_back = async || match self.observe().await {
-            seen if seen.presence == tenure_core::Presence::Running
+            seen if seen.presence == tenure_core::failover::Presence::Running
                 && seen.position != Position::Unknown =>
             {
                 Ok(())
@@ -286,7 +286,7 @@ impl<S: Conforms> Trio<S> {
         let goal = Goal::Replica {
             epoch: self.epoch,
             primary: endpoint(self.nodes[self.primary].store.address()),
-            kind: tenure_core::ReplicaKind::Member,
+            kind: tenure_core::failover::store::ReplicaKind::Member,
         };
         StoreRequest::Reach { goal, aspect }
     }

@@ -13,12 +13,14 @@ use tenure_agent::{AgentConfig, Handle, Launch, Proxies};
 use tenure_client::Error;
 use tenure_client::store::WriteAccess;
 use tenure_client::{Client, PrimaryWatcher, Resolved};
-use tenure_core::controller::BlockerKind;
-use tenure_core::controller::{Blocker, Explanation};
-use tenure_core::decision::{Fact, ProofGap, Unusable};
-use tenure_core::{Assignment, Cause, InstanceRole, Note, Policy, PrimaryPolicy, Severity};
-use tenure_core::{Attributes, Automation, Command, Epoch, NodeId, NodeRef, Receipt, ServiceName};
-use tenure_core::{Rejoin, Returned};
+use tenure_core::failover::decision::{Blocker, BlockerKind, Fact, ProofGap, Unusable};
+use tenure_core::health::{Explanation, Severity};
+use tenure_core::records::{
+    Assignment, Automation, Cause, InstanceRole, NodeRef, Policy, PrimaryPolicy, Receipt, Rejoin,
+    Returned,
+};
+use tenure_core::state::Command;
+use tenure_core::values::{Attributes, Epoch, NodeId, Note, ServiceName};
 use testkit::cluster::in_process::Servers;
 use testkit::cluster::{Access, Options, Timing};
 use testkit::deployment::config::{AgentFile, node_name};
@@ -54,7 +56,7 @@ pub fn rounds(by_default: u64) -> u64 {
 /// The rounds of a test in which one replica needs a copy for the same reason each time. Its agent
 /// would refuse more of them within one epoch.
 pub fn rounds_of_copies() -> u64 {
-    rounds(1).min(tenure_core::store::Intent::TIMES_MAX as u64)
+    rounds(1).min(tenure_core::failover::store::Intent::TIMES_MAX as u64)
 }
 
 /// The agents' log lines about the shapes of their stores' observations.
@@ -651,7 +653,11 @@ impl<S: Kind> Deployment<S> {
     }
 
     /// Waits until the leader says this of a replica.
-    pub async fn replica_is(&self, node: u64, state: tenure_core::decision::ReplicaState) {
+    pub async fn replica_is(
+        &self,
+        node: u64,
+        state: tenure_core::failover::decision::ReplicaState,
+    ) {
         let is_it = |fact: &Fact| matches!(fact, Fact::Replica(replica) if replica.node == node_name(node) && replica.state == state);
         let said = async || self.explained().await.facts.iter().any(is_it).then_some(());
         self.until(&format!("node {node} is {state:?}"), said).await;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tenure_client::Client;
-use tenure_core::ServiceName;
+use tenure_core::values::ServiceName;
 use testkit::failover::follower::Follower;
 use testkit::failover::moment::Moment;
 use testkit::failover::trace::Trace;

@@ -14,7 +14,9 @@ use tenure_client::store::{
     Aspect, Attempt, FenceKind, FenceResult, Goal, Next, Observation, Observed, PresenceSender,
     Proof, Purpose, Reconciler, StepKind, StoreError, StoreRequest, WriteAccess,
 };
-use tenure_core::{Endpoint, Health, Millis, Note, Position, Presence, Rejoin, Writes};
+use tenure_core::failover::{Presence, Writes};
+use tenure_core::records::{Health, Rejoin};
+use tenure_core::values::{Endpoint, Millis, Note, Position};
 use testkit::deployment::config;
 use testkit::failover::{network::Host, trace::Outcome, writer::Protocol};
 use testkit::process::ProcessError;
@@ -234,7 +236,7 @@ impl Protocol for Append {
 
 fn position(store: &Running) -> Position {
     Position::at(
-        tenure_core::HistoryId::new("one").expect("a short name"),
+        tenure_core::values::HistoryId::new("one").expect("a short name"),
         store.data.len() as u64,
     )
 }

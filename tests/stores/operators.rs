@@ -7,7 +7,10 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use tenure_core::{Command, Note, Policy, PrimaryPolicy, Scope, ServerId, Severity};
+use tenure_core::health::Severity;
+use tenure_core::records::{Policy, PrimaryPolicy, Scope};
+use tenure_core::state::Command;
+use tenure_core::values::{Note, ServerId};
 use tenure_dice::Dice;
 use testkit::seeded::Seeded;
 
@@ -105,7 +108,7 @@ impl Slip {
             },
             (Self::TooManyAcks, Policy::Primary(policy)) => {
                 let policy = Policy::Primary(PrimaryPolicy {
-                    mode: tenure_core::Mode::Strict { acks: 11 },
+                    mode: tenure_core::records::Mode::Strict { acks: 11 },
                     ..policy
                 });
                 Command::UpdateService {

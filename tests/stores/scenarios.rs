@@ -1,8 +1,8 @@
 //! What Tenure promises for every store. Each scenario ends by reading back all acknowledged
 //! writes.
 
-use tenure_core::decision::Evidence;
-use tenure_core::{Cause, Completeness, Era, FenceProof, Millis, Phase};
+use tenure_core::records::{Cause, Completeness, Evidence, FenceProof, Phase};
+use tenure_core::values::{Era, Millis};
 use testkit::failover::moment::Moment;
 use testkit::small_disk::SmallDisk;
 

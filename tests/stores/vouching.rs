@@ -5,8 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tenure_agent::ProxyRequest;
-use tenure_core::decision::Fact;
-use tenure_core::{Command, Note, Scope};
+use tenure_core::failover::decision::Fact;
+use tenure_core::records::Scope;
+use tenure_core::state::Command;
+use tenure_core::values::Note;
 use testkit::deployment::config::proxy;
 use testkit::failover::network::Host;
 use testkit::mariadb::server::Mariadb;

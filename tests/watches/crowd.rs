@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tenure_client::{Client, Options};
-use tenure_core::{Filter, Revision};
+use tenure_core::state::Filter;
+use tenure_core::values::Revision;
 use testkit::cluster::{self, Cluster, SETTLE_BOUND};
 use testkit::watches::content::{execute, patient};
 use testkit::watches::picture::Picture;

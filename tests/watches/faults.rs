@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tenure_client::{Client, Options};
-use tenure_core::{Filter, Key, Revision};
+use tenure_core::state::{Filter, Key};
+use tenure_core::values::Revision;
 use testkit::cluster::registers::Register;
 use testkit::cluster::{self, Cluster, SETTLE_BOUND, until};
 use testkit::watches::content::{list, patient};

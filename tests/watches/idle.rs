@@ -1,7 +1,7 @@
 //! Watchers that open a watch and do not read it.
 
 use tenure_client::Client;
-use tenure_core::Revision;
+use tenure_core::values::Revision;
 use tenure_proto::net::Security;
 use testkit::watches::content::{add_nodes, execute, join, patient};
 use testkit::watches::raw::{RawWatch, Seen};

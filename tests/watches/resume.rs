@@ -1,6 +1,6 @@
 //! Watches that resume where an earlier watch ended.
 
-use tenure_core::Revision;
+use tenure_core::values::Revision;
 use testkit::cluster::calls::local;
 use testkit::cluster::registers::add_node;
 use testkit::cluster::{Cluster, Options, SETTLE_BOUND, until};

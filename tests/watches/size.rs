@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use tenure_core::{Command, NodeRef, Policy, Record, Revision, ServiceName};
+use tenure_core::records::{NodeRef, Policy};
+use tenure_core::state::{Command, Record};
+use tenure_core::values::{Revision, ServiceName};
 use testkit::watches::content::{add_nodes, execute, join, list, name, patient};
 use testkit::watches::picture::{Picture, Records};
 use testkit::watches::raw::{MESSAGE_MAX, RawWatch, Seen};
@@ -70,7 +72,7 @@ async fn a_snapshot_in_parts_matches_its_revision_while_records_are_changed_and_
 async fn fill(client: &tenure_client::Client) -> ServiceName {
     add_nodes(client, NODES, 1_000).await.expect("nodes");
     let service = ServiceName::new("web").expect("a name");
-    let policy = Policy::Peers(tenure_core::PeersPolicy::default());
+    let policy = Policy::Peers(tenure_core::records::PeersPolicy::default());
     execute(
         client,
         Command::AddService {
@@ -83,7 +85,7 @@ async fn fill(client: &tenure_client::Client) -> ServiceName {
     let add = |at| Command::AddInstance {
         service: service.clone(),
         node: NodeRef::Name(name(at)),
-        endpoint: tenure_core::Endpoint::new("10.0.0.1:80").expect("host:port"),
+        endpoint: tenure_core::values::Endpoint::new("10.0.0.1:80").expect("host:port"),
         preference: 100,
     };
     execute(client, Command::Batch((0..INSTANCES).map(add).collect()))
@@ -92,7 +94,7 @@ async fn fill(client: &tenure_client::Client) -> ServiceName {
     service
 }
 
-fn as_instance(record: &Record) -> Option<&tenure_core::Instance> {
+fn as_instance(record: &Record) -> Option<&tenure_core::records::Instance> {
     if let Record::Instance(instance) = record {
         Some(instance)
     } else {
@@ -105,7 +107,7 @@ async fn change(client: &tenure_client::Client, service: &ServiceName, round: u6
     let (_, records) = list(client).await.expect("a list");
     let node = |at| Command::JoinNode {
         node: NodeRef::Name(name(at)),
-        last: tenure_core::Incarnation(round - 1),
+        last: tenure_core::values::Incarnation(round - 1),
     };
     let joins = (0..NODES).step_by(10).map(node);
     let mine = records.values().filter_map(as_instance);

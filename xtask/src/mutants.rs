@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     const MISSED: &str =
-        "core/src/lease.rs:34:5: replace cautious -> Millis with Default::default()\n";
+        "core/src/failover/lease.rs:34:5: replace cautious -> Millis with Default::default()\n";
 
     #[test]
     fn every_file_of_the_rules_is_there() {
@@ -250,13 +250,14 @@ mod tests {
                 .and_then(|rest| rest.split(':').next());
             assert!(file.is_some_and(|file| RULES.contains(&file)), "{mutant}");
         }
-        assert!(accepted("core/src/lease.rs: a change\n").is_err());
+        assert!(accepted("core/src/failover/lease.rs: a change\n").is_err());
         assert!(accepted("    a reason\n").is_err());
     }
 
     #[test]
     fn a_survivor_needs_a_reason_and_a_reason_a_survivor() {
-        let mutant = "core/src/lease.rs: replace cautious -> Millis with Default::default()";
+        let mutant =
+            "core/src/failover/lease.rs: replace cautious -> Millis with Default::default()";
         let known = accepted(&format!("# all\n{mutant}\n    it is\n    so\n")).unwrap();
         let judged = |places, known, whole| judge(&[(name(MISSED), places)].into(), known, whole);
         let none = Counts::new();

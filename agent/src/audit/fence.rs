@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tenure_core::Instance;
+use tenure_core::records::Instance;
 use tokio::sync::watch;
 use tokio::time::timeout;
 

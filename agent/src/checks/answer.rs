@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use tenure_core::store::{Observation, Observed};
-use tenure_core::{Attributes, Epoch, Millis, Moment, Presence, ServiceName};
+use tenure_core::failover::Presence;
+use tenure_core::failover::store::{Observation, Observed};
+use tenure_core::values::{Attributes, Epoch, Millis, Moment, ServiceName};
 
 use super::question::{Check, Replication};
 use tenure_client::runner::{RunnerState, TimedObservation};

@@ -7,8 +7,8 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, prometheus_text};
 use prometheus_client::metrics::{counter::ConstCounter, gauge::ConstGauge};
 use prometheus_client::registry::{Metric, Registry};
-use tenure_core::ServiceName;
-use tenure_core::agent::WriteRight;
+use tenure_core::failover::agent::WriteRight;
+use tenure_core::values::ServiceName;
 
 use super::CheckContext;
 use crate::proxy::ProxyReport;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use tenure_client::SessionState;
-use tenure_core::store::Observed;
-use tenure_core::{
-    Attributes, Health, InstanceFacts, Member, Moment, Position, Presence, ServiceName,
-};
+use tenure_core::failover::Presence;
+use tenure_core::failover::store::Observed;
+use tenure_core::records::{Health, InstanceFacts};
+use tenure_core::values::{Attributes, Member, Moment, Position, ServiceName};
 
 use crate::proxy::ProxyReport;
 use tenure_client::runner::RunnerState;

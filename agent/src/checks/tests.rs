@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use tenure_core::agent::{Agent, AgentInput, PersistentService, PersistentState, Start};
-use tenure_core::store::{Observation, Observed};
-use tenure_core::{
-    Attributes, Epoch, Health, Incarnation, Moment, NodeId, Note, Presence, ServiceName,
-};
+use tenure_core::failover::Presence;
+use tenure_core::failover::agent::{Agent, AgentInput, PersistentService, PersistentState, Start};
+use tenure_core::failover::store::{Observation, Observed};
+use tenure_core::records::Health;
+use tenure_core::values::{Attributes, Epoch, Incarnation, Moment, NodeId, Note, ServiceName};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
@@ -282,7 +282,8 @@ async fn a_replica_passes_a_limit_only_with_a_known_lag_within_it() {
 #[tokio::test]
 async fn a_primary_that_refuses_its_agents_credentials_is_sent_traffic() {
     let why = Note::new("it refuses the agent's login").unwrap();
-    let unseen = |role| Observation::unseen(1, role, tenure_core::Position::Unknown, why.clone());
+    let unseen =
+        |role| Observation::unseen(1, role, tenure_core::values::Position::Unknown, why.clone());
     let observations = [
         ("a", unseen(Observed::Writable)),
         // After an agent restart. The saved state says that the instance is primary.
@@ -411,7 +412,9 @@ async fn the_agent_check_answers_one_line() {
 
 #[tokio::test]
 async fn a_drain_and_a_maintenance_reach_http_and_haproxy() {
-    use tenure_core::{ControlLoss, Grant, Lifecycle, ServerId};
+    use tenure_core::failover::Grant;
+    use tenure_core::records::{ControlLoss, Lifecycle};
+    use tenure_core::values::ServerId;
     let observations = [
         ("b", follows(true)),
         ("d", seen(Observed::Peer, Health::Healthy, "")),
@@ -425,7 +428,7 @@ async fn a_drain_and_a_maintenance_reach_http_and_haproxy() {
         let shared = shared(&observations, clock::now());
         let grant = Grant {
             server: ServerId(1),
-            high_water_mark: tenure_core::HighWaterMark {
+            high_water_mark: tenure_core::recovery::HighWaterMark {
                 term: 1,
                 ..Default::default()
             },

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use tenure_core::limits::WEIGHT_MAX;
-use tenure_core::{Attributes, Endpoint, InstanceRole, NodeName, ServiceName, Zone};
+use tenure_core::records::InstanceRole;
+use tenure_core::values::limits::WEIGHT_MAX;
+use tenure_core::values::{Attributes, Endpoint, NodeName, ServiceName, Zone};
 
 use super::file::{self, File};
 use super::{
@@ -184,7 +185,7 @@ impl Checker<'_> {
             taken.push(listen);
             let wait = proxy
                 .wait
-                .unwrap_or(tenure_core::Period::from_millis(5_000));
+                .unwrap_or(tenure_core::values::Period::from_millis(5_000));
             let out_of_range = |why| self.wrong(&key("wait"), format!("\"{wait}\""), why);
             let connections = proxy.connections_max.unwrap_or(10_000);
             if !(1..=500_000).contains(&connections) {

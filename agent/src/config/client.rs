@@ -1,8 +1,8 @@
 //! The client with which this node reaches its cluster, and the credentials that it presents.
 
 use tenure_client::{Client, Credentials, Error as ClientError, Options};
-use tenure_core::Endpoint;
 use tenure_core::access::Principal;
+use tenure_core::values::Endpoint;
 
 use super::AgentConfig;
 use crate::error::Error;

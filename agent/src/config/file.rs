@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::Deserialize;
-use tenure_core::{InstanceRole, Period};
+use tenure_core::records::InstanceRole;
+use tenure_core::values::Period;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]

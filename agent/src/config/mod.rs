@@ -14,9 +14,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tenure_core::{
-    Attributes, BarrierKind, Endpoint, InstanceRole, NodeName, Note, ServiceName, Zone,
-};
+use tenure_core::records::{BarrierKind, InstanceRole};
+use tenure_core::values::{Attributes, Endpoint, NodeName, Note, ServiceName, Zone};
 
 use crate::driver::{BarrierSource, DriverKind, ProxyBarriers};
 
@@ -146,7 +145,7 @@ impl ServiceConfig {
     }
 }
 
-/// The fields of [`InstanceFacts`](tenure_core::InstanceFacts) that follow from the agent's file.
+/// The fields of [`InstanceFacts`](tenure_core::records::InstanceFacts) that follow from the agent's file.
 #[derive(Debug)]
 pub(crate) struct ConfiguredFacts {
     pub(crate) published: Option<Endpoint>,
@@ -198,13 +197,13 @@ pub struct AgentConfig {
 impl AgentConfig {
     /// The id under which this node's agent has joined. This reads the agent's directory.
     #[must_use]
-    pub fn joined_as(&self) -> Option<tenure_core::NodeId> {
+    pub fn joined_as(&self) -> Option<tenure_core::values::NodeId> {
         Some(crate::state::Identity::found_in(&self.state_dir)?.id)
     }
 
     /// The member as which this node's agent has joined since the machine booted.
     #[must_use]
-    pub fn running_as(&self) -> Option<tenure_core::Member> {
+    pub fn running_as(&self) -> Option<tenure_core::values::Member> {
         let identity = crate::state::Identity::found_in(&self.state_dir)?;
         (crate::state::boot_id().ok()? == identity.boot).then(|| identity.member())
     }

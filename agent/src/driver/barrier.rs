@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use serde::Deserialize;
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 
 use super::net::{ConnectionError, Denial};
 use super::settings::{StoreLogin, Tls, TlsSettings, read_secret, typed};

@@ -14,7 +14,7 @@ use tenure_client::store::{StoreError, WriteAccess};
 /// result is then `u64::MAX`: the step is tried, and fails by itself if there is no room. Otherwise
 /// it could never be taken there.
 ///
-/// [`Precondition::FreeSpace`]: tenure_core::store::Precondition::FreeSpace
+/// [`Precondition::FreeSpace`]: tenure_core::failover::store::Precondition::FreeSpace
 pub async fn free_space(path: &Path) -> Option<u64> {
     let path = path.to_owned();
     // A disk that hangs must not stop the thread that fences.

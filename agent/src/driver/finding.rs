@@ -1,6 +1,6 @@
 //! What an inspection or a comparison of instances asks an operator to change.
 
-use tenure_core::Severity;
+use tenure_core::health::Severity;
 
 /// Something that an operator must change (critical), or should change (a warning).
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tenure_client::store::{IntentLog, StoreError};
-use tenure_core::store::Intents;
+use tenure_core::failover::store::Intents;
 
 use super::state_file::StateFile;
 use super::{DriverFuture, InstanceAt};
@@ -114,8 +114,8 @@ impl<N: Notes> IntentLog for JournalIntents<N> {
 
 #[cfg(test)]
 mod tests {
-    use tenure_core::store::{Intent, Maintenance, Planned, StepKind};
-    use tenure_core::{Endpoint, ServiceName, Timestamp};
+    use tenure_core::failover::store::{Intent, Maintenance, Planned, StepKind};
+    use tenure_core::values::{Endpoint, ServiceName, Timestamp};
 
     use super::*;
 

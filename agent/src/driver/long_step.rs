@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use backon::{BackoffBuilder as _, ExponentialBackoff, ExponentialBuilder};
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::wording;
+use tenure_core::values::grammar;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -252,7 +252,7 @@ impl<K: Clone + PartialEq, T: Clone + Send + 'static> LongStep<K, T> {
             LongStepState::Running { bytes, .. } => bytes,
             LongStepState::Idle => 0,
         };
-        let what = format!("the agent is {activity} ({} so far)", wording::size(bytes));
+        let what = format!("the agent is {activity} ({} so far)", grammar::size(bytes));
         Err(StoreError::UnderWay { what })
     }
 
@@ -292,7 +292,7 @@ mod tests {
     async fn a_retry_waits_for_the_same_work_and_hears_its_progress() {
         let mut step = LongStep::new(PAUSE, PAUSE * 8);
         let first = run(&mut step, 1, PAUSE * 3 / 4, Some(7)).await;
-        let progress = format!("the agent is copying ({} so far)", wording::size(2_048));
+        let progress = format!("the agent is copying ({} so far)", grammar::size(2_048));
         assert_eq!(first, Err(StoreError::UnderWay { what: progress }));
         assert_eq!(run(&mut step, 1, Duration::ZERO, Some(8)).await, Ok(7));
         tokio::time::sleep(PAUSE * 9).await;

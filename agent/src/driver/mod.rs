@@ -68,7 +68,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use tenure_client::store::{Reconciler, StoreError};
-use tenure_core::{CopyOrder, Endpoint, ServiceName, StoredCopy};
+use tenure_core::copies::{CopyOrder, StoredCopy};
+use tenure_core::values::{Endpoint, ServiceName};
 
 /// The future of a call that may be dropped at any time.
 pub type DriverFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -106,7 +107,7 @@ impl std::fmt::Debug for Driver {
 pub trait CopyDriver: Send + Sync {
     /// Gives the driver the agent's client and the name of its node. The agent calls this once,
     /// before it joins.
-    fn attach(&self, _client: &tenure_client::Client, _node: &tenure_core::NodeName) {}
+    fn attach(&self, _client: &tenure_client::Client, _node: &tenure_core::values::NodeName) {}
 
     /// Carries out an order. Returns what the instance durably has of the item afterwards. None if
     /// it has nothing.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
-use tenure_core::{Millis, Timestamp};
+use tenure_core::values::{Millis, Timestamp};
 
 use super::InspectionFinding;
 

@@ -14,7 +14,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use tenure_client::store::StoreError;
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 
 /// Such a primary would take writes beside its successor.
 const DESERTED: &str = "this primary lacks the replicas that its writes need, so another instance may be primary by now. Run the agent \

@@ -2,7 +2,7 @@
 //!
 //! A *run* is a span in which the data have kept every write that they acknowledged. The driver
 //! reports its number, and the agent gives the data a new identity whenever that changes, unless
-//! the new run *continues* the one before (`core/src/agent/identity.rs`). The driver only has to
+//! the new run *continues* the one before (`core/src/failover/agent/identity.rs`). The driver only has to
 //! say what it sees: which process answers, that writes are gone, and whether the store syncs them.
 //!
 //! # Invariants
@@ -18,7 +18,7 @@
 //! 4. A loss, or an order to follow, ends every claim to continue.
 
 use serde::{Deserialize, Serialize};
-use tenure_core::Digest;
+use tenure_core::values::Digest;
 
 /// The runs of one instance. It belongs in the journal.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,13 +82,13 @@ impl RunRecord {
         self.process.as_deref()
     }
 
-    /// The value of [`Observation::run`](tenure_core::store::Observation::run).
+    /// The value of [`Observation::run`](tenure_core::failover::store::Observation::run).
     #[must_use]
     pub fn number(&self) -> u64 {
         self.number
     }
 
-    /// The value of [`Observation::continues`](tenure_core::store::Observation::continues).
+    /// The value of [`Observation::continues`](tenure_core::failover::store::Observation::continues).
     #[must_use]
     pub fn continues(&self) -> Option<u64> {
         self.continues

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use tenure_core::ServiceName;
+use tenure_core::values::ServiceName;
 
 use tenure_client::store::StoreError;
 

@@ -3,7 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::{Endpoint, Epoch, Instance, Position};
+use tenure_core::records::Instance;
+use tenure_core::values::{Endpoint, Epoch, Position};
 
 use super::finding::InspectionFinding;
 use super::helper::HelperConfig;
@@ -168,7 +169,7 @@ pub struct Inspection {
     pub replicas: Vec<String>,
     /// The mode to which a primary's own settings amount. None if it neither waits for replicas nor
     /// is a cache.
-    pub mode: Option<tenure_core::Mode>,
+    pub mode: Option<tenure_core::records::Mode>,
     /// What the instance would lose in a power cut. None if that is unknown.
     pub power_cut: Option<PowerCutLoss>,
     /// Set if another program, such as Sentinel, would make failovers of its own. It says so after

@@ -2,8 +2,8 @@
 //! out.
 
 use serde::{Deserialize, Serialize};
-use tenure_core::vouching::Trust;
-use tenure_core::{DataId, Endpoint, Epoch, Millis, NodeId};
+use tenure_core::failover::vouching::Trust;
+use tenure_core::values::{DataId, Endpoint, Epoch, Millis, NodeId};
 
 /// The data that a route means.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

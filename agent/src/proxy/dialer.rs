@@ -13,7 +13,7 @@ use std::os::fd::AsFd as _;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout_at};
 

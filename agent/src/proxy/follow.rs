@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_client::Client;
-use tenure_core::{BarrierKind, Digest, Filter, InstanceRole, NodeName, RecordKind, ServiceName};
+use tenure_core::records::{BarrierKind, InstanceRole};
+use tenure_core::state::{Filter, RecordKind};
+use tenure_core::values::{Digest, NodeName, ServiceName};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -272,10 +274,9 @@ mod tests {
     use std::collections::BTreeMap;
     use std::path::Path;
 
-    use tenure_core::{
-        Assignment, Endpoint, Epoch, Incarnation, Instance, Member, NodeId, Note, Policy,
-        PrimaryPolicy, Record, Report, Revision, Service,
-    };
+    use tenure_core::records::{Assignment, Instance, Policy, PrimaryPolicy, Report, Service};
+    use tenure_core::state::Record;
+    use tenure_core::values::{Endpoint, Epoch, Incarnation, Member, NodeId, Note, Revision};
 
     use super::*;
 

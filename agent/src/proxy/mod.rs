@@ -28,7 +28,8 @@ use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
-use tenure_core::{Endpoint, InstanceRole, ServiceName};
+use tenure_core::records::InstanceRole;
+use tenure_core::values::{Endpoint, ServiceName};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::Epoch;
+use tenure_core::values::Epoch;
 use tokio::time::Instant;
 
 /// How long the proxy delays a refusal at most. This equals the default time budget of a

@@ -11,7 +11,9 @@ use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use serde::{Deserialize, Serialize};
 use tenure_client::Client;
-use tenure_core::{Endpoint, InstanceRole, Millis, Note, ProxyStatus, ServiceName, buckets};
+use tenure_core::failover::ProxyStatus;
+use tenure_core::records::InstanceRole;
+use tenure_core::values::{Endpoint, Millis, Note, ServiceName, buckets};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 

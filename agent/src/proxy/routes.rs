@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use tenure_core::vouching::Trust;
-use tenure_core::{
-    Assignment, Automation, BarrierKind, Endpoint, Epoch, Era, Health, Instance, InstanceRole, Key,
-    Lifecycle, NodeName, NodeRecord, PinKind, Policy, Record, Scope, ServiceName,
+use tenure_core::failover::vouching::Trust;
+use tenure_core::records::{
+    Assignment, Automation, BarrierKind, Health, Instance, InstanceRole, Lifecycle, NodeRecord,
+    PinKind, Policy, Scope,
 };
+use tenure_core::state::{Key, Record};
+use tenure_core::values::{Endpoint, Epoch, Era, NodeName, ServiceName};
 
 use super::claim::{Claim, Witness};
 use crate::driver::LentLogin;
@@ -345,7 +347,7 @@ impl View<'_> {
 
 /// Whether an instance follows the primary although the assignment does not name it.
 fn is_reader(assignment: &Assignment, instance: &Instance) -> bool {
-    instance.report.facts.ack_control == Some(tenure_core::AckControl::PerReplica)
+    instance.report.facts.ack_control == Some(tenure_core::records::AckControl::PerReplica)
         && (instance.preference == 0 || instance.report.facts.opt_out.is_some())
         && instance.report.role == Some((InstanceRole::Replica, assignment.epoch))
 }

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use tenure_core::{Endpoint, InstanceRole};
+use tenure_core::records::InstanceRole;
+use tenure_core::values::Endpoint;
 use tenure_host::durable;
 
 use super::claim::Claim;
@@ -85,7 +86,7 @@ fn claims_file(file: &Path) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
-    use tenure_core::vouching::Trust;
+    use tenure_core::failover::vouching::Trust;
 
     use super::*;
     use crate::proxy::routes::Durability;

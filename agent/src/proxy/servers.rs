@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use tenure_client::{Client, Credentials};
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

@@ -6,9 +6,10 @@ use std::net::SocketAddr;
 use std::os::fd::AsFd as _;
 use std::time::Duration;
 
-use tenure_core::{
-    Attributes, Endpoint, Epoch, Health, Incarnation, Instance, InstanceRole, Lifecycle, NodeId,
-    NodeName, NodeRecord, Note, Record, Report, Revision, ServiceName, Zone,
+use tenure_core::records::{Health, Instance, InstanceRole, Lifecycle, NodeRecord, Report};
+use tenure_core::state::Record;
+use tenure_core::values::{
+    Attributes, Endpoint, Epoch, Incarnation, NodeId, NodeName, Note, Revision, ServiceName, Zone,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};

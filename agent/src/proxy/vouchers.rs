@@ -1,5 +1,5 @@
 //! Finds out whether each address of the routes still has the data that the log names, by the rule
-//! of `core/src/vouching.rs`.
+//! of `core/src/failover/vouching.rs`.
 //!
 //! This runs beside the connections, and also for the replicas that could take over. So neither a
 //! new connection nor a failover waits for a question.
@@ -17,8 +17,8 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tenure_client::Client;
 use tenure_client::pledge::{BarrierOffer, HELD_FOR, PledgeSender, VouchAnswer, VouchRequest};
-use tenure_core::vouching::{DataEvidence, Trust};
-use tenure_core::{DataId, Endpoint, Epoch, ServiceName};
+use tenure_core::failover::vouching::{DataEvidence, Trust};
+use tenure_core::values::{DataId, Endpoint, Epoch, ServiceName};
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};

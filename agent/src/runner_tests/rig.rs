@@ -8,12 +8,13 @@ use std::time::Duration;
 use tenure_client::pledge::{PledgeListener, PledgeSender};
 use tenure_client::runner::{Control, Link, Runner, RunnerParts, SharedState, StateSaver};
 use tenure_client::store::Reconciler;
-use tenure_core::agent::{PersistentService, PersistentState, Start};
-use tenure_core::store::{Observation, Observed, StoreRequest};
-use tenure_core::{
-    ControlLoss, DesiredRole, Directive, Endpoint, Epoch, Grant, Heartbeat, Incarnation,
-    InstanceStatus, Member, Millis, NodeId, Pledger, Presence, ServerId,
+use tenure_core::failover::agent::{PersistentService, PersistentState, Start};
+use tenure_core::failover::store::{Observation, Observed, StoreRequest};
+use tenure_core::failover::{
+    DesiredRole, Directive, Grant, Heartbeat, InstanceStatus, Pledger, Presence,
 };
+use tenure_core::records::ControlLoss;
+use tenure_core::values::{Endpoint, Epoch, Incarnation, Member, Millis, NodeId, ServerId};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
@@ -56,7 +57,7 @@ fn directive(epoch: Epoch, wanted: DesiredRole) -> Directive {
 
 pub(super) fn primary(epoch: Epoch) -> Directive {
     let wanted = DesiredRole::Primary {
-        acks: tenure_core::store::Acks::WaitFor(0),
+        acks: tenure_core::failover::store::Acks::WaitFor(0),
         members: BTreeMap::new(),
         detached: BTreeSet::new(),
     };
@@ -85,7 +86,7 @@ pub(super) fn replica(epoch: Epoch, primary: NodeId) -> Directive {
         DesiredRole::Replica {
             primary,
             endpoint,
-            kind: tenure_core::ReplicaKind::Member,
+            kind: tenure_core::failover::store::ReplicaKind::Member,
         },
     )
 }
@@ -266,7 +267,7 @@ impl Rig {
         self.number += 1;
         let grant = Grant {
             server: ServerId(1),
-            high_water_mark: tenure_core::HighWaterMark {
+            high_water_mark: tenure_core::recovery::HighWaterMark {
                 term: 1,
                 ..Default::default()
             },
@@ -279,7 +280,7 @@ impl Rig {
             drift_permille: 10,
             control_loss: self.control_loss,
             pledge_max: Millis(0),
-            lifecycle: tenure_core::Lifecycle::Active,
+            lifecycle: tenure_core::records::Lifecycle::Active,
             directives: vec![directive],
         };
         self.grants.send(grant).unwrap();

@@ -7,9 +7,11 @@ use tenure_client::store::{
     Attempt, FenceKind, FenceResult, Goal, Next, PresenceSender, Proof, Purpose, Store, StoreError,
     StoreRequest, WriteAccess,
 };
-use tenure_core::agent::PersistentService;
-use tenure_core::store::{Observation, Observed, in_one_step};
-use tenure_core::{Health, HistoryId, NodeId, Position, Presence, ServiceName};
+use tenure_core::failover::Presence;
+use tenure_core::failover::agent::PersistentService;
+use tenure_core::failover::store::{Observation, Observed, in_one_step};
+use tenure_core::records::Health;
+use tenure_core::values::{HistoryId, NodeId, Position, ServiceName};
 
 use crate::state::{Directory, StateFile};
 

@@ -16,8 +16,8 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, fallocate};
-use tenure_core::agent::{PersistentService, PersistentState};
-use tenure_core::{NodeId, ServiceName};
+use tenure_core::failover::agent::{PersistentService, PersistentState};
+use tenure_core::values::{NodeId, ServiceName};
 
 use super::envelope::{self, Decoded, Kind};
 use super::record::{MEMBERSHIP_RECORD_MEMBERS_MAX, PLEDGERS_MAX, Record};
@@ -206,10 +206,9 @@ fn latest(path: &Path, bytes: &[u8]) -> Result<Option<Record>, StateError> {
 mod tests {
     use super::*;
     use std::collections::BTreeMap;
-    use tenure_core::agent::{KnownData, PersistentRules, PersistentService};
-    use tenure_core::{
-        ControlLoss, DataId, Endpoint, Epoch, Incarnation, Millis, Moment, ServiceName,
-    };
+    use tenure_core::failover::agent::{KnownData, PersistentRules, PersistentService};
+    use tenure_core::records::ControlLoss;
+    use tenure_core::values::{DataId, Endpoint, Epoch, Incarnation, Millis, Moment, ServiceName};
 
     fn kept(epoch: u64, names: &[&str]) -> PersistentState {
         let service = PersistentService {
@@ -283,7 +282,7 @@ mod tests {
         let (mut file, _) = open(&directory, &["a"]);
         let mut known = kept_by_rules();
         for service in known.services.values_mut() {
-            service.acks = Some(tenure_core::store::Acks::WaitFor(2));
+            service.acks = Some(tenure_core::failover::store::Acks::WaitFor(2));
         }
         file.write(&known).unwrap();
         assert_eq!(open(&directory, &["a"]).1, Some(known));

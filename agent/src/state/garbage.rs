@@ -4,10 +4,13 @@
 use std::fs;
 
 use proptest::prelude::*;
-use tenure_core::agent::{KnownData, PersistentRules, PersistentService, PersistentState};
-use tenure_core::store::Acks;
-use tenure_core::{
-    ControlLoss, DataId, Endpoint, Epoch, Incarnation, Member, Millis, Moment, NodeId, ServiceName,
+use tenure_core::failover::agent::{
+    KnownData, PersistentRules, PersistentService, PersistentState,
+};
+use tenure_core::failover::store::Acks;
+use tenure_core::records::ControlLoss;
+use tenure_core::values::{
+    DataId, Endpoint, Epoch, Incarnation, Member, Millis, Moment, NodeId, ServiceName,
 };
 use tenure_garble::{fewer_cases, frugally, garbled};
 

@@ -2,7 +2,7 @@
 //! incarnation began.
 
 use serde::{Deserialize, Serialize};
-use tenure_core::{Incarnation, Member, Millis, NodeId};
+use tenure_core::values::{Incarnation, Member, Millis, NodeId};
 
 use super::envelope::{self, Decoded, Kind};
 use super::{Directory, StateError};

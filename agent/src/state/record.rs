@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tenure_core::agent::{PersistentRules, PersistentService, PersistentState};
-use tenure_core::{Endpoint, HighWaterMark, MembershipRecord, NodeId, ServiceName};
+use tenure_core::failover::agent::{PersistentRules, PersistentService, PersistentState};
+use tenure_core::records::MembershipRecord;
+use tenure_core::recovery::HighWaterMark;
+use tenure_core::values::{Endpoint, NodeId, ServiceName};
 
 /// The most pledgers that a record holds, for all services together. A pledger is a member that
 /// could be promoted, and so has to pledge. If the pledgers of a service do not fit, a restarted

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tenure_client::runner::StateSaver;
-use tenure_core::agent::PersistentState;
+use tenure_core::failover::agent::PersistentState;
 use tokio::sync::watch;
 
 use super::StateError;
@@ -169,8 +169,8 @@ fn next(shared: &Shared) -> Option<(u64, PersistentState)> {
 mod tests {
     use super::*;
     use crate::state::{Directory, StateFile};
-    use tenure_core::agent::PersistentService;
-    use tenure_core::{Epoch, NodeId, ServiceName};
+    use tenure_core::failover::agent::PersistentService;
+    use tenure_core::values::{Epoch, NodeId, ServiceName};
 
     fn kept(epoch: u64) -> PersistentState {
         let service = PersistentService {

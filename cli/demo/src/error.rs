@@ -22,7 +22,7 @@ pub enum Error {
         log: String,
     },
     /// The deployment did not reach a state in time.
-    #[error("gave up after waiting {} for {what} ({last}). Is this machine very busy?", tenure_core::Millis::from(*within))]
+    #[error("gave up after waiting {} for {what} ({last}). Is this machine very busy?", tenure_core::values::Millis::from(*within))]
     Late {
         /// The state.
         what: &'static str,

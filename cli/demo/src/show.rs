@@ -11,8 +11,8 @@ use comfy_table::{Table, presets};
 use futures::future::{join_all, try_join_all};
 use std::{collections::BTreeMap, convert::Infallible, time::Instant};
 use tenure_client::{Client, Credentials, Options};
-use tenure_core::summary::{Duty, ServiceSummary, ServingState};
-use tenure_core::wording::listed;
+use tenure_core::health::summary::{Duty, ServiceSummary, ServingState};
+use tenure_core::values::grammar::listed;
 
 /// How many requests of each client succeed before the kill.
 const REQUESTS_BEFORE: usize = 2;

@@ -8,7 +8,7 @@ use std::{
 };
 use tenure_agent::control::{self, Caller, ControlSocket};
 use tenure_agent::{Error, Handle};
-use tenure_core::ServiceName;
+use tenure_core::values::ServiceName;
 
 const SOCKET: &str = "agent.sock";
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);

@@ -15,7 +15,8 @@ use tenure_client::{
     ops::{DoneView, values},
 };
 use tenure_core::access::AccessRole;
-use tenure_core::{NodeName, ServiceName, UserName, wording::counted};
+use tenure_core::values::grammar::counted;
+use tenure_core::values::{NodeName, ServiceName, UserName};
 
 /// A join token to make.
 #[derive(Debug, Args)]
@@ -238,7 +239,7 @@ pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, 
             output::remark(&format!(
                 "This join token is for {whom}, and is valid for {}. Keep it secret, and run `tenure join \
                  TOKEN` with it on the machine that joins.",
-                tenure_core::Period(args.valid.into())
+                tenure_core::values::Period(args.valid.into())
             ));
         }
         let shape = json!({ "role": role, "name": name, "uses": uses, "token": token });

@@ -2,7 +2,7 @@
 
 use crate::exit::CommandError;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 
 /// An IP address of this machine, and the name by which the others know it.
 #[derive(Debug, Clone)]

@@ -32,7 +32,8 @@ use tenure_agent::{
     },
 };
 use tenure_client::Credentials;
-use tenure_core::{Endpoint, ServiceName, Severity};
+use tenure_core::health::Severity;
+use tenure_core::values::{Endpoint, ServiceName};
 
 /// What to adopt.
 #[derive(Debug, Default, Args)]

@@ -8,7 +8,8 @@ use crate::{
 use clap::Args;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
-use tenure_core::{Timestamp, wording::counted};
+use tenure_core::values::Timestamp;
+use tenure_core::values::grammar::counted;
 use tenure_server::{Backup, NewBackup};
 
 /// A backup to write, or to check.
@@ -71,7 +72,7 @@ impl Contents {
             services,
             ..
         } = self;
-        let revision = tenure_core::Revision(*revision);
+        let revision = tenure_core::values::Revision(*revision);
         let time = self
             .current_at_ms
             .map(|time| format!(" as of {time}"))

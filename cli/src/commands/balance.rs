@@ -53,7 +53,7 @@ fn text(out: Out, view: &BalanceView) -> String {
         ["node", "weight", "primaries", "services"],
         &view.nodes,
         |node| {
-            let names = tenure_core::wording::join(&node.primaries, " ");
+            let names = tenure_core::values::grammar::join(&node.primaries, " ");
             [
                 node.node.clone(),
                 node.weight.to_string(),

@@ -20,7 +20,8 @@ use tenure_agent::{
     Launch,
     driver::{FenceStage, Inspection, InspectionFinding},
 };
-use tenure_core::{Severity, State};
+use tenure_core::health::Severity;
+use tenure_core::state::State;
 
 /// `check` has no options.
 #[derive(Debug, Args)]

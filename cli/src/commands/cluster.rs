@@ -15,7 +15,7 @@ use std::{
 };
 use tenure_client::ops::Unlisted;
 use tenure_client::ops::{OpsErrorKind, PlanView, topology, values};
-use tenure_core::wording::counted;
+use tenure_core::values::grammar::counted;
 
 /// The commands of `cluster`.
 #[derive(Debug, Subcommand)]

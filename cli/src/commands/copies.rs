@@ -17,11 +17,10 @@ use tenure_client::{
     copies::{ObstacleReport, RebalanceAction, StorageNodeSummary, VerifyStatus},
     ops::{ItemView, OpsErrorKind, Selection},
 };
-use tenure_core::{
-    NodeId, ServiceName, Severity, Zone,
-    copies::ItemName,
-    wording::{self, agreeing, counted, join},
-};
+use tenure_core::copies::ItemName;
+use tenure_core::health::Severity;
+use tenure_core::values::grammar::{self, agreeing, counted, join};
+use tenure_core::values::{NodeId, ServiceName, Zone};
 
 /// The commands of `copies`.
 #[derive(Debug, Subcommand)]
@@ -250,7 +249,7 @@ fn items(out: Out, all: &[ItemView]) -> String {
             [
                 item.item.clone(),
                 item.version.to_string(),
-                wording::size(item.bytes),
+                grammar::size(item.bytes),
                 format!("{} of {}", item.counted, item.wanted),
                 Vec::from_iter(copies).join(", "),
             ]
@@ -407,7 +406,7 @@ async fn dry_run(of: OfCopies, context: &Context) -> Result<Exit, CommandError> 
     let heading = format!(
         "{} would move ({}); {} checked",
         counted(plan.moves, "copy"),
-        wording::size(plan.bytes),
+        grammar::size(plan.bytes),
         counted(plan.looked, "item")
     );
     let text = || {

@@ -12,7 +12,7 @@ use crate::{
 };
 use clap::Subcommand;
 use std::path::PathBuf;
-use tenure_core::NodeName;
+use tenure_core::values::NodeName;
 
 /// The systems whose configuration Tenure reads.
 #[derive(Debug, Subcommand)]

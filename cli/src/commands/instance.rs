@@ -9,7 +9,10 @@ use crate::{
 use clap::{Args, Subcommand};
 use std::sync::Arc;
 use tenure_client::ops::{InstanceView, OpsErrorKind, find_node, values};
-use tenure_core::{Command, Endpoint, Instance, NodeRef, Position, ServiceName, TopologyInstance};
+use tenure_core::records::{Instance, NodeRef};
+use tenure_core::state::Command;
+use tenure_core::state::topology::TopologyInstance;
+use tenure_core::values::{Endpoint, Position, ServiceName};
 
 /// The commands of `service instance`.
 #[derive(Debug, Subcommand)]
@@ -197,7 +200,7 @@ pub(super) fn position(position: &Position) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::HistoryId;
+    use tenure_core::values::HistoryId;
 
     #[test]
     fn a_long_history_name_is_truncated() {

@@ -20,7 +20,9 @@ use tenure_client::access::{Enrolled, Invitation, JoinDetails, TokenOptions};
 use tenure_client::ops::find_node;
 use tenure_client::{Credentials, Options};
 use tenure_core::access::{AccessRole, Principal};
-use tenure_core::{Command, NodeName, Pin, RecordKind, wording};
+use tenure_core::records::Pin;
+use tenure_core::state::{Command, RecordKind};
+use tenure_core::values::{NodeName, grammar};
 use tenure_host::secret;
 use tenure_server::ServerConfig;
 
@@ -543,7 +545,7 @@ impl<'a> Setup<'a> {
              cluster named {} as {}, with servers at {}. {remedy}",
             own.cluster(),
             own.principal(),
-            wording::listed(&own.servers())
+            grammar::listed(&own.servers())
         )))
     }
 

@@ -19,7 +19,8 @@ use node::{Authority, Node};
 use std::path::{Path, PathBuf};
 use tenure_agent::{AgentConfig, ProxyRequest};
 use tenure_client::ops::OpsErrorKind;
-use tenure_core::{ServiceName, State, wording};
+use tenure_core::state::State;
+use tenure_core::values::{ServiceName, grammar};
 
 /// What to give back.
 #[derive(Debug, Args)]
@@ -119,7 +120,7 @@ async fn everywhere(
     let services = Vec::from_iter(state.services().keys().filter(is_database).filter(is_meant));
     let what = format!(
         "the end of automatic failover for {}",
-        wording::join(&services, ", ")
+        grammar::join(&services, ", ")
     );
     if !services.is_empty() && !args.yes && !agreed(&what)? {
         return Err(CommandError::new(
@@ -137,7 +138,7 @@ async fn everywhere(
             if !context.looks_again().await {
                 let why = format!(
                     "{service} has not left {} yet. `tenure service leave --local` there says why. Then run this command again",
-                    wording::join(left, ", ")
+                    grammar::join(left, ", ")
                 );
                 return Err(CommandError::new(OpsErrorKind::Blocked, why));
             }
@@ -181,7 +182,7 @@ async fn check(file: &Path, context: &Context) -> Result<Exit, CommandError> {
         return blocked(format!(
             "Tenure still manages {} on this machine, which would refuse writes without it. Run `tenure service leave` to \
              release it on all machines. To retire only this machine, run `tenure service leave --abandon`",
-            wording::join(&databases, ", ")
+            grammar::join(&databases, ", ")
         ));
     }
     let reports = match AgentConfig::load(file) {

@@ -11,11 +11,12 @@ use clap::Args;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_client::ops::{AssignmentView, DoneView, ExplanationView, Ops, OpsErrorKind, find_node};
-use tenure_core::{
-    Command, Done, Lifecycle, NodeRecord, RecordKind, ServiceKind, ServiceName, State,
-    controller::{Blocker, Explanation},
-    wording::counted,
-};
+use tenure_core::failover::decision::Blocker;
+use tenure_core::health::Explanation;
+use tenure_core::records::{Lifecycle, NodeRecord, ServiceKind};
+use tenure_core::state::{Command, Done, RecordKind, State};
+use tenure_core::values::ServiceName;
+use tenure_core::values::grammar::counted;
 
 /// How many items of each service an error names.
 const NAMED: u32 = 20;

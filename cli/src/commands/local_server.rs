@@ -4,7 +4,7 @@ use super::Context;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 use tenure_client::{Client, Credentials};
-use tenure_core::Note;
+use tenure_core::values::Note;
 use tenure_server::ServerConfig;
 
 /// How long the command looks for a leader. That is several elections.

@@ -8,7 +8,9 @@ use crate::{
 };
 use clap::{Args, ValueEnum};
 use tenure_client::ops::{FindingView, ForecastView};
-use tenure_core::{NodeRef, Problem, Severity, Subject, Zone};
+use tenure_core::health::{Problem, Severity};
+use tenure_core::records::{NodeRef, Subject};
+use tenure_core::values::Zone;
 
 /// The service to look up.
 #[derive(Debug, Args)]
@@ -32,7 +34,7 @@ pub(super) async fn primary(args: PrimaryArgs, context: &Context) -> Result<Exit
             now.epoch,
             primary.node,
             // Scripts may take the epoch from this line, so that stays an integer.
-            match tenure_core::InEra::from(now.epoch.0) {
+            match tenure_core::values::InEra::from(now.epoch.0) {
                 epoch if epoch.era.0 > 0 => format!(" (epoch {epoch})"),
                 _ => String::new(),
             }

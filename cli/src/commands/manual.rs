@@ -7,10 +7,9 @@ use crate::{
 };
 use clap::{Subcommand, builder::PossibleValuesParser};
 use tenure_client::ops::find_node;
-use tenure_core::{
-    BarrierKind, Command, Epoch, Health, HistoryId, InstanceFacts, NodeRef, Note, Position, Report,
-    ServiceName,
-};
+use tenure_core::records::{BarrierKind, Health, InstanceFacts, NodeRef, Report};
+use tenure_core::state::Command;
+use tenure_core::values::{Epoch, HistoryId, Note, Position, ServiceName};
 
 /// The commands of `service manual`.
 #[derive(Debug, Subcommand)]
@@ -172,7 +171,7 @@ async fn in_sync(
         .map(|name| find_node(&state, name).map(|node| node.id));
     let what = format!(
         "{service} now has {} in sync.",
-        tenure_core::wording::counted(nodes.len(), "instance")
+        tenure_core::values::grammar::counted(nodes.len(), "instance")
     );
     let command = Command::SetInSync {
         service,

@@ -7,7 +7,8 @@ use crate::{
     output::{escape, lines},
 };
 use clap::Args;
-use tenure_core::{NodeRef, ServerId};
+use tenure_core::records::NodeRef;
+use tenure_core::values::ServerId;
 
 /// What is to stop.
 #[derive(Debug, Args)]

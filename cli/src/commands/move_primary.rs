@@ -11,7 +11,8 @@ use tenure_client::{
     FailoverOptions,
     ops::{MovedView, Ops, OpsErrorKind},
 };
-use tenure_core::{NodeRef, ServiceName};
+use tenure_core::records::NodeRef;
+use tenure_core::values::ServiceName;
 
 /// A working primary, and its new node.
 #[derive(Debug, Args)]

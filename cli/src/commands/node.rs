@@ -12,9 +12,10 @@ use crate::{
 use clap::{Subcommand, builder::PossibleValuesParser};
 use tenure_client::ops::WhichNodes;
 use tenure_client::ops::{NodeDetail, NodeView, OpsErrorKind, find_node, values};
-use tenure_core::{
-    Command, NodeName, NodeRecord, NodeRef, PinKind, RecordKind, Revision, TopologyNode, wording,
-};
+use tenure_core::records::{NodeRecord, NodeRef, PinKind};
+use tenure_core::state::topology::TopologyNode;
+use tenure_core::state::{Command, RecordKind};
+use tenure_core::values::{NodeName, Revision, grammar};
 
 /// Says which command takes a node out of use in which way.
 pub const WHICH: &str = "\
@@ -231,7 +232,7 @@ async fn set_pin(
     let what = format!(
         "Node {} is pinned {pin} {}.",
         now.name,
-        wording::until(until)
+        grammar::until(until)
     );
     let command = Command::SetPin {
         node: now.id.into(),
@@ -317,7 +318,7 @@ fn describe(out: Out, shown: &NodeDetail) -> String {
         format!(
             "pinned {} {}: {}",
             pin.kind,
-            wording::until(pin.until),
+            grammar::until(pin.until),
             pin.reason
         )
     });

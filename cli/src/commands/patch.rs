@@ -13,7 +13,8 @@ use tenure_client::{
     Error,
     ops::{Ops, OpsErrorKind, PatchTurn},
 };
-use tenure_core::{NodeRef, Note, ServerId};
+use tenure_core::records::NodeRef;
+use tenure_core::values::{Note, ServerId};
 use tenure_host::file_lock::FileLock;
 use tokio::{
     process::Command,

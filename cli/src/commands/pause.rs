@@ -7,7 +7,8 @@ use crate::{
 };
 use clap::Args;
 use tenure_client::ops::Scoped;
-use tenure_core::{NodeRef, ServiceName};
+use tenure_core::records::NodeRef;
+use tenure_core::values::ServiceName;
 
 /// What a pause covers: one service, one node, or the whole cluster.
 #[derive(Debug, Args)]

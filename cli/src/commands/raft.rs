@@ -10,7 +10,8 @@ use tenure_client::{
     Target,
     ops::{DigestComparison, DigestView, StatusView},
 };
-use tenure_core::{Endpoint, ServerId, Severity};
+use tenure_core::health::Severity;
+use tenure_core::values::{Endpoint, ServerId};
 
 /// The commands of `raft`.
 #[derive(Debug, Subcommand)]
@@ -150,7 +151,7 @@ fn logs(out: Out, status: &StatusView) -> String {
             server.id.to_string(),
             server.api.clone(),
             server.role.as_deref().unwrap_or("no answer").to_owned(),
-            dash(server.term.map(tenure_core::InEra::from)),
+            dash(server.term.map(tenure_core::values::InEra::from)),
             dash(server.last_log),
             dash(server.committed),
             dash(server.applied),

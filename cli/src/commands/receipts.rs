@@ -7,9 +7,8 @@ use crate::{
 };
 use clap::Args;
 use tenure_client::ops::ReceiptView;
-use tenure_core::{
-    Completeness, Epoch, FenceProof, Millis, Phase, Receipt, ServiceName, decision::Evidence,
-};
+use tenure_core::records::{Completeness, Evidence, FenceProof, Phase, Receipt};
+use tenure_core::values::{Epoch, Millis, ServiceName};
 
 /// Width of the label column.
 const LABEL_WIDTH: usize = 12;
@@ -162,7 +161,9 @@ fn is_confirmed(fence: &FenceProof) -> bool {
 fn is_planned(receipt: &Receipt) -> bool {
     matches!(
         receipt.account.cause,
-        tenure_core::Cause::Switchover | tenure_core::Cause::Drain | tenure_core::Cause::CaughtUp
+        tenure_core::records::Cause::Switchover
+            | tenure_core::records::Cause::Drain
+            | tenure_core::records::Cause::CaughtUp
     )
 }
 
@@ -220,11 +221,14 @@ fn timeline(view: &ReceiptView) -> Vec<String> {
 mod tests {
     use super::*;
     use std::{collections::BTreeSet, sync::Arc};
-    use tenure_core::{
-        Account, Attributes, Cause, Considered, Epoch, FenceProof, Incarnation, Lifecycle, Member,
-        NodeId, NodeName, NodeRecord, Note, Position, Record, Rejoin, Returned, Revision,
-        ServiceName, State, Timestamp,
-        decision::{Evidence, PassedOver},
+    use tenure_core::records::{
+        Account, Cause, Considered, Evidence, FenceProof, Lifecycle, NodeRecord, PassedOver,
+        Rejoin, Returned,
+    };
+    use tenure_core::state::{Record, State};
+    use tenure_core::values::{
+        Attributes, Epoch, Incarnation, Member, NodeId, NodeName, Note, Position, Revision,
+        ServiceName, Timestamp,
     };
 
     fn note(text: &str) -> Note {
@@ -267,7 +271,7 @@ mod tests {
         Considered {
             node: NodeId(node),
             position: Position::at(
-                tenure_core::HistoryId::new("8f3a").expect("a short name"),
+                tenure_core::values::HistoryId::new("8f3a").expect("a short name"),
                 offset,
             ),
             passed_over,

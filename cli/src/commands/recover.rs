@@ -23,7 +23,8 @@ use clap::Args;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use tenure_client::Client;
-use tenure_core::{NodeName, recovery::ASSURED_MAX};
+use tenure_core::records::ASSURED_MAX;
+use tenure_core::values::NodeName;
 use tenure_server::{Backup, KeySource, RestorePlan, ServerConfig};
 
 /// A cluster to recover.

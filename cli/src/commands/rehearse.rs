@@ -14,7 +14,7 @@ use tenure_client::{
     PrimaryWatcher,
     ops::{Ops, OpsErrorKind},
 };
-use tenure_core::{Epoch, Millis, ServiceName};
+use tenure_core::values::{Epoch, Millis, ServiceName};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},

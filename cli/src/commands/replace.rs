@@ -13,7 +13,9 @@ use tenure_client::{
     access::{Invitation, TokenOptions},
     ops::{Ops, OpsErrorKind, ServerView, find_node},
 };
-use tenure_core::{NodeName, RecordKind, ServerId, State, wording::listed};
+use tenure_core::state::{RecordKind, State};
+use tenure_core::values::grammar::listed;
+use tenure_core::values::{NodeName, ServerId};
 
 pub(super) async fn invite(
     machine: &NodeName,
@@ -58,7 +60,7 @@ pub(super) async fn invite(
     }
     said.push(format!(
         "Run `tenure join TOKEN{flags}` with this join token on the new machine. The token is valid for {}; keep it secret.",
-        tenure_core::Period(options.valid.into())
+        tenure_core::values::Period(options.valid.into())
     ));
     if !context.out.json {
         said.iter().for_each(|line| remark(line));

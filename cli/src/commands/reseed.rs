@@ -9,7 +9,8 @@ use crate::{
 use clap::Args;
 use tenure_client::ReseedOptions;
 use tenure_client::ops::{InstanceData, ReseedPlan};
-use tenure_core::{NodeRef, ServiceName};
+use tenure_core::records::NodeRef;
+use tenure_core::values::ServiceName;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

@@ -9,10 +9,10 @@ use crate::{
 use clap::Subcommand;
 use tenure_client::ops::DataLoss;
 use tenure_client::ops::{ListedService, ServiceDetail, find_service, values};
-use tenure_core::{
-    Command, CopiesPolicy, Epoch, NodeRef, PeersPolicy, Policy, PrimaryPolicy, ServiceName,
-    decision::Fact,
-};
+use tenure_core::failover::decision::Fact;
+use tenure_core::records::{CopiesPolicy, NodeRef, PeersPolicy, Policy, PrimaryPolicy};
+use tenure_core::state::Command;
+use tenure_core::values::{Epoch, ServiceName};
 
 /// The commands of `service`.
 #[derive(Debug, Subcommand)]
@@ -190,7 +190,7 @@ async fn add(
         .ops()
         .await?
         .state(
-            &[tenure_core::RecordKind::Service],
+            &[tenure_core::state::RecordKind::Service],
             std::slice::from_ref(&name),
         )
         .await?;

@@ -10,7 +10,7 @@ use crate::{
 };
 use serde::Serialize;
 use std::path::PathBuf;
-use tenure_core::Severity;
+use tenure_core::health::Severity;
 
 /// One run of a command that sets this machine up.
 pub(super) struct Setup<'a> {

@@ -7,9 +7,10 @@ use crate::{
 };
 use clap::Args;
 use tenure_client::ops::{FindingView, StatusView, StoryView};
-use tenure_core::summary::{Duty, ServiceSummary, ServingState, Survival};
-use tenure_core::wording::{counted, join};
-use tenure_core::{Problem, RunbookCode, Severity, Subject};
+use tenure_core::health::summary::{Duty, ServiceSummary, ServingState, Survival};
+use tenure_core::health::{Problem, RunbookCode, Severity};
+use tenure_core::records::Subject;
+use tenure_core::values::grammar::{counted, join};
 
 /// A larger deployment would push its problems off the screen.
 const SERVICES_SHOWN: usize = 20;
@@ -92,7 +93,7 @@ fn servers(out: Out, status: &StatusView) -> String {
                 Some("leader") if status.leader.is_none() => "no quorum".to_owned(),
                 Some(role) => format!("{role}{vote}"),
             },
-            dash(server.term.map(tenure_core::InEra::from)),
+            dash(server.term.map(tenure_core::values::InEra::from)),
             dash(server.applied),
             dash(server.lag.filter(|_| server.reachable)),
             dash(server.pid),

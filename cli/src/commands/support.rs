@@ -125,7 +125,7 @@ pub(super) async fn run(args: SupportArgs, context: &Context) -> Result<Exit, Co
     })?;
     context.say(&format!(
         "Wrote {file} with {}. Look through them before you send the archive.",
-        tenure_core::wording::counted(parts.len(), "file")
+        tenure_core::values::grammar::counted(parts.len(), "file")
     ))
 }
 
@@ -162,7 +162,7 @@ async fn of_cluster(context: &Context) -> Vec<Part> {
         versions,
         ("services.json".to_owned(), text(services)),
     ];
-    let of_service = async |name: &tenure_core::ServiceName| {
+    let of_service = async |name: &tenure_core::values::ServiceName| {
         let mut parts = vec![part(&format!("services/{name}"), ops.service(name)).await];
         if leads {
             parts.push(part(&format!("explain/{name}"), ops.explain(name)).await);
@@ -303,7 +303,7 @@ fn withhold(key: &str, value: &mut toml::Value, secrets: &mut Vec<String>) {
 /// password.
 fn is_harmless(key: &str, text: &str) -> bool {
     let is_plain = !text.contains(['@', '?', '=', ' ']) && !text.contains("://");
-    (SHOWN.contains(&key) && is_plain) || text.parse::<tenure_core::Period>().is_ok()
+    (SHOWN.contains(&key) && is_plain) || text.parse::<tenure_core::values::Period>().is_ok()
 }
 
 /// The text without these secrets, and without invites.

@@ -13,7 +13,8 @@ use tenure_client::{
     WatchEvent,
     ops::{ChangeKind, NamedRecord, WatchLine},
 };
-use tenure_core::{Event, Filter, Key, Record, RecordKind, Revision, ServiceName, State};
+use tenure_core::state::{Event, Filter, Key, Record, RecordKind, State};
+use tenure_core::values::{Revision, ServiceName};
 
 /// The services to watch.
 #[derive(Debug, Args)]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, channel, sync_channel};
 use std::time::{Duration, Instant};
-use tenure_core::wording::counted;
+use tenure_core::values::grammar::counted;
 
 /// Further lines are dropped while this many wait.
 const LINES_MAX: usize = 4_096;

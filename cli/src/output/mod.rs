@@ -13,7 +13,7 @@ use crate::exit::{CommandError, Exit};
 use crate::surroundings;
 use serde::Serialize;
 use std::io;
-use tenure_core::RunbookCode;
+use tenure_core::health::RunbookCode;
 
 /// Longer lines are hard to read, however wide the terminal is.
 const PARAGRAPH_WIDTH_MAX: usize = 110;

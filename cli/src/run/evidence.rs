@@ -6,7 +6,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 use std::{io, time::Duration};
-use tenure_core::{Endpoint, Millis};
+use tenure_core::values::{Endpoint, Millis};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpStream, unix::pipe};
 use tokio::time::{Instant, sleep, timeout};

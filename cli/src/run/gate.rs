@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use std::os::unix::fs::PermissionsExt;
 use std::{fs::Permissions, io, os::fd::OwnedFd, path::PathBuf};
 use tempfile::TempDir;
-use tenure_core::Epoch;
+use tenure_core::values::Epoch;
 
 /// Dropping a gate ends the pipe without an epoch, so kill the program first.
 pub struct Gate {

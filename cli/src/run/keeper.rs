@@ -8,7 +8,9 @@ use crate::{context::Context, exit::CommandError, home::Reach};
 use rustix::process::{self, Pid, Signal};
 use std::{ffi::OsStr, process::Command, time::Duration};
 use tenure_client::{Client, Consistency, Node};
-use tenure_core::{Filter, RecordKind, ServiceKind, State, access::Principal};
+use tenure_core::access::Principal;
+use tenure_core::records::ServiceKind;
+use tenure_core::state::{Filter, RecordKind, State};
 
 /// `pkill tenure` does not match this name. So the keeper lives to hand the role over.
 pub const NAME: &str = "run-keeper";

@@ -21,7 +21,7 @@ use crate::{
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use std::os::unix::{fs::PermissionsExt, process::CommandExt};
 use std::{ffi::OsString, future::poll_fn, io, path::PathBuf, process::Command, task::Poll};
-use tenure_core::{Endpoint, NodeName, ServiceName, Zone};
+use tenure_core::values::{Endpoint, NodeName, ServiceName, Zone};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The variable that makes this process the keeper. Its value is the id of the front.

@@ -11,7 +11,7 @@ use super::{Stop, asks_to_stop, tree};
 use rustix::process::{self, Pid, Signal};
 use std::time::{Duration, Instant};
 use tenure_client::{Lease, Node, Role};
-use tenure_core::Millis;
+use tenure_core::values::Millis;
 
 /// The program gets SIGKILL this long before the lease ends, or a sixteenth of a shorter lease. The
 /// kernel's timer fires at half of it.

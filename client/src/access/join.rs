@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use tenure_core::access::AccessRole;
-use tenure_core::{Endpoint, NodeId, NodeName, ServiceName};
+use tenure_core::values::{Endpoint, NodeId, NodeName, ServiceName};
 use tenure_host::{pinned::Guarded, secret};
 use tenure_identity::{JoinToken, PrivateKey};
 use tenure_proto::net::Security;
@@ -33,7 +33,7 @@ pub enum JoinDetails {
     Returning(NodeName, NodeId),
     /// The name of a node whose agent has joined since this machine booted, and as which member.
     /// The machine then gets a new key, and does not count as a replacement.
-    Running(NodeName, tenure_core::Member),
+    Running(NodeName, tenure_core::values::Member),
     /// The addresses of a server.
     Server {
         /// The server's address for other servers.

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tenure_core::access::AccessRole;
-use tenure_core::{Done, Revision, ServiceName, Timestamp};
+use tenure_core::state::Done;
+use tenure_core::values::{Revision, ServiceName, Timestamp};
 use tenure_proto::v1;
 
 use crate::Error;

@@ -11,10 +11,9 @@ use crate::{
     shared::Shared,
 };
 use std::{sync::Arc, time::Duration};
-use tenure_core::{
-    Attributes, Command, Created, Done, Endpoint, Epoch, Lifecycle, Member, NodeId, NodeRef, Note,
-    Policy, RejectCode, Report, RequestId, Revision,
-};
+use tenure_core::records::{Lifecycle, NodeRef, Policy, Report};
+use tenure_core::state::{Command, Created, Done, RejectCode, RequestId};
+use tenure_core::values::{Attributes, Endpoint, Epoch, Member, NodeId, Note, Revision};
 use tenure_proto::v1;
 use tokio::time::Instant;
 

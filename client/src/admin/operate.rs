@@ -8,11 +8,11 @@ use crate::{
     discovery::{all_parsed, parsed, read_plan},
     names,
 };
-use tenure_core::{
-    Automation, Command, Done, Endpoint, Epoch, Filter, NodeId, NodeRef, Note, Receipt, RecordKind,
-    Revision, ServerId, State,
-    controller::{Explanation, Forecast, Hearing},
-};
+use tenure_core::failover::controller::Hearing;
+use tenure_core::health::{Explanation, Forecast};
+use tenure_core::records::{Automation, NodeRef, Receipt};
+use tenure_core::state::{Command, Done, Filter, RecordKind, State};
+use tenure_core::values::{Endpoint, Epoch, NodeId, Note, Revision, ServerId};
 use tenure_proto::v1;
 
 /// The result of a switchover or a failover.
@@ -161,7 +161,7 @@ impl Admin {
     /// As for [`Admin::explain`]. `NotFound` when no node is in the zone.
     pub async fn what_if_zone_lost(
         &self,
-        zone: &tenure_core::Zone,
+        zone: &tenure_core::values::Zone,
     ) -> Result<(Header, Vec<Forecast>), Error> {
         let (lost, zone) = (None, zone.to_string());
         self.forecasts(v1::WhatIfRequest { lost, zone }).await

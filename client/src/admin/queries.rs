@@ -13,9 +13,10 @@ use crate::{
     servers::Server,
 };
 use std::{sync::Arc, time::Duration};
-use tenure_core::{
-    Finding, HistoryEntry, LogIndex, NodeRef, Revision, ServerId, Timestamp, Topology,
-};
+use tenure_core::health::Finding;
+use tenure_core::records::{HistoryEntry, NodeRef};
+use tenure_core::state::topology::Topology;
+use tenure_core::values::{LogIndex, Revision, ServerId, Timestamp};
 use tenure_proto::v1;
 
 /// For a health report, the leader waits for servers that do not answer, and for those that lag.
@@ -90,14 +91,14 @@ impl Admin {
         &self,
         topology: &Topology,
         remove: bool,
-    ) -> Result<tenure_core::TopologyPlan, Error> {
+    ) -> Result<tenure_core::state::topology::TopologyPlan, Error> {
         let request = v1::PlanRequest {
             topology: Some(topology.into()),
             remove,
         };
         let plan = read_plan(&self.shared, Consistency::Linearizable);
         let wire = call::ask(&self.shared, &plan, request).await?;
-        Ok(tenure_core::TopologyPlan {
+        Ok(tenure_core::state::topology::TopologyPlan {
             steps: all_parsed("steps", wire.steps)?,
             blockers: wire.blockers.into_iter().map(v1::Reason::read).collect(),
         })

@@ -3,9 +3,9 @@
 use crate::{Error, Header, discovery::all_parsed};
 use serde::Serialize;
 use std::collections::BTreeMap;
-use tenure_core::{
-    Finding, LogIndex, NodeId, Revision, ServerId, Timestamp, summary::ServiceSummary,
-};
+use tenure_core::health::Finding;
+use tenure_core::health::summary::ServiceSummary;
+use tenure_core::values::{LogIndex, NodeId, Revision, ServerId, Timestamp};
 use tenure_proto::v1;
 
 /// The server that a query is sent to.
@@ -18,7 +18,7 @@ pub enum Target {
     /// The server with this id.
     Id(ServerId),
     /// The server at this endpoint, `HOST:PORT`. The cluster need not know it.
-    At(tenure_core::Endpoint),
+    At(tenure_core::values::Endpoint),
 }
 
 impl From<ServerId> for Target {
@@ -81,7 +81,7 @@ pub struct PrimaryStatus {
     /// The number of replicas that hold every acknowledged write.
     pub replicas_in_sync: u32,
     /// The service's mode. None if it has no data, or a mode that only a newer server knows.
-    pub mode: Option<tenure_core::Mode>,
+    pub mode: Option<tenure_core::records::Mode>,
     /// The acknowledgements in force: for how many replicas each write waits.
     pub acks: u32,
 }
@@ -103,7 +103,7 @@ pub struct ServerState {
     /// Number of log entries that the server still lacks. Only the leader knows this.
     pub lag: Option<u64>,
     /// The node on the server's machine. None if that is unknown, and in a [`RaftStatus`].
-    pub node: Option<tenure_core::NodeName>,
+    pub node: Option<tenure_core::values::NodeName>,
 }
 
 /// The role of a server in its Raft group.

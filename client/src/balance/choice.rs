@@ -6,7 +6,7 @@
 
 use super::{peer_stats::PeerStats, usable::Peer};
 use std::{sync::Arc, time::Instant};
-use tenure_core::Zone;
+use tenure_core::values::Zone;
 
 /// Chooses a peer; None when there is none. `draw` returns random numbers.
 ///
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
     use crate::{backoff::Backoff, balance::peer_stats::Ejection};
     use std::{collections::BTreeMap, time::Duration};
-    use tenure_core::{Endpoint, NodeId};
+    use tenure_core::values::{Endpoint, NodeId};
 
     fn peer(node: u64, zone: &str, load: u32, weight: u32) -> (Peer, Arc<PeerStats>) {
         let peer = Peer {

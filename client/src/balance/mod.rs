@@ -15,7 +15,9 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tenure_core::{Endpoint, NodeId, RecordKind, ServiceKind, ServiceName, Zone};
+use tenure_core::records::ServiceKind;
+use tenure_core::state::RecordKind;
+use tenure_core::values::{Endpoint, NodeId, ServiceName, Zone};
 use tokio::task::JoinHandle;
 use usable::{Peer, usable};
 

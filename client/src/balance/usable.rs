@@ -1,7 +1,9 @@
 //! Derives the usable peers from the records of one service and of the nodes.
 
 use crate::watch::Records;
-use tenure_core::{Endpoint, Key, Lifecycle, NodeId, PinKind, Record, Zone};
+use tenure_core::records::{Lifecycle, PinKind};
+use tenure_core::state::{Key, Record};
+use tenure_core::values::{Endpoint, NodeId, Zone};
 
 /// One usable peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,10 +50,8 @@ fn peer(records: &Records, record: &Record) -> Option<Peer> {
 mod tests {
     use super::*;
     use std::sync::Arc;
-    use tenure_core::{
-        Attributes, Health, Incarnation, Instance, NodeName, NodeRecord, Note, Pin, Report,
-        Revision, ServiceName,
-    };
+    use tenure_core::records::{Health, Instance, NodeRecord, Pin, Report};
+    use tenure_core::values::{Attributes, Incarnation, NodeName, Note, Revision, ServiceName};
 
     fn node(id: u64, change: impl FnOnce(&mut NodeRecord)) -> Record {
         let mut node = NodeRecord {
@@ -79,7 +79,7 @@ mod tests {
             preference: 100,
             report: Report {
                 health: Health::Healthy,
-                facts: tenure_core::InstanceFacts {
+                facts: tenure_core::records::InstanceFacts {
                     load: Some(30),
                     ..Default::default()
                 },

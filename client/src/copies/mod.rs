@@ -11,9 +11,9 @@ pub use status::{
     CopiesStatus, Differing, RebalanceStatus, RepairStatus, StorageNodeSummary, VerifyStatus,
 };
 pub use tenure_core::copies::{
-    Checksum, CopiesRefusal as ItemRefusal, CopyState, ItemName, Reported,
+    Checksum, CopiesRefusal as ItemRefusal, CopyOrder, CopyState, ItemName, OrderKind, Reported,
+    StoredCopy,
 };
-pub use tenure_core::{CopyOrder, OrderKind, StoredCopy};
 pub use types::{CopyOf, ItemCopies, Items, Located, Locations, PlaceItem, StorageNodeAt};
 
 use crate::call::{Plan, Repeat, Route};
@@ -21,8 +21,8 @@ use crate::discovery::read_plan;
 use crate::shared::Shared;
 use crate::{Consistency, Error, Header, call, names};
 use std::sync::Arc;
-use tenure_core::ServiceName;
 use tenure_core::copies::Accepted;
+use tenure_core::values::ServiceName;
 use tenure_proto::v1;
 
 /// The items of one service of the kind `copies`. [`Client::copies`](crate::Client::copies) returns

@@ -3,7 +3,9 @@
 use super::Copies;
 use crate::{Consistency, Error, Header, call, discovery::read_plan};
 use serde::Serialize;
-use tenure_core::{NodeId, NodeRef, copies::ItemName};
+use tenure_core::copies::ItemName;
+use tenure_core::records::NodeRef;
+use tenure_core::values::NodeId;
 use tenure_proto::v1;
 
 /// What to do with the rebalancing of a service.

@@ -6,7 +6,8 @@ use crate::{
 };
 use serde::Serialize;
 use std::{sync::Arc, time::Duration};
-use tenure_core::{NodeId, copies::Summary};
+use tenure_core::copies::Summary;
+use tenure_core::values::NodeId;
 use tenure_proto::v1;
 
 /// The status of the items of a service.

@@ -3,10 +3,8 @@
 use super::ItemRefusal;
 use crate::Header;
 use std::collections::BTreeMap;
-use tenure_core::{
-    Endpoint, NodeId, NodeName, Zone,
-    copies::{Checksum, CopyState, ItemName},
-};
+use tenure_core::copies::{Checksum, CopyState, ItemName};
+use tenure_core::values::{Endpoint, NodeId, NodeName, Zone};
 
 pub use tenure_core::copies::Located;
 

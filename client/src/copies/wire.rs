@@ -3,10 +3,8 @@
 use super::{CopyOf, ItemCopies, ItemRefusal, Located, StorageNodeAt};
 use crate::Error;
 use std::collections::BTreeMap;
-use tenure_core::{
-    Endpoint, NodeId, NodeName, Zone,
-    copies::{Checksum, CopyState, ItemName},
-};
+use tenure_core::copies::{Checksum, CopyState, ItemName};
+use tenure_core::values::{Endpoint, NodeId, NodeName, Zone};
 use tenure_proto::v1;
 
 pub(super) fn located(wire: v1::Located) -> Result<Result<Located, ItemRefusal>, Error> {

@@ -12,7 +12,9 @@ use std::{
     task::{Context, Poll, ready},
     time::Duration,
 };
-use tenure_core::{Endpoint, Epoch, Member, RecordKind, ServiceKind, ServiceName};
+use tenure_core::records::ServiceKind;
+use tenure_core::state::RecordKind;
+use tenure_core::values::{Endpoint, Epoch, Member, ServiceName};
 use tokio::{sync::watch, task::JoinHandle};
 use tokio_stream::{Stream, wrappers::WatchStream};
 

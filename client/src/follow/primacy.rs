@@ -2,7 +2,9 @@
 
 use super::{Primacy, Primary};
 use crate::watch::Records;
-use tenure_core::{Instance, InstanceRole, Key, Member, Record};
+use tenure_core::records::{Instance, InstanceRole};
+use tenure_core::state::{Key, Record};
+use tenure_core::values::Member;
 
 /// The state of the primary. `records` has the assignment and the instances of one service.
 pub(super) fn primacy_of(records: &Records) -> Primacy {
@@ -46,9 +48,8 @@ fn confirms(instance: &Instance, primary: &Primary) -> bool {
 mod tests {
     use super::*;
     use std::sync::Arc;
-    use tenure_core::{
-        Assignment, Endpoint, Epoch, Incarnation, NodeId, Report, Revision, ServiceName,
-    };
+    use tenure_core::records::{Assignment, Report};
+    use tenure_core::values::{Endpoint, Epoch, Incarnation, NodeId, Revision, ServiceName};
 
     fn redis() -> ServiceName {
         ServiceName::new("redis").unwrap()

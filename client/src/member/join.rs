@@ -3,10 +3,9 @@
 use crate::{Client, Consistency, Error, Refusal};
 use backon::{BackoffBuilder, ExponentialBuilder};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tenure_core::{
-    Attributes, Automation, Command, Created, Detail, Era, Filter, Incarnation, Member, Millis,
-    NodeId, NodeName, NodeRecord, NodeRef, Record, RecordKind, Reject, Zone,
-};
+use tenure_core::records::{Automation, NodeRecord, NodeRef};
+use tenure_core::state::{Command, Created, Detail, Filter, Record, RecordKind, Reject};
+use tenure_core::values::{Attributes, Era, Incarnation, Member, Millis, NodeId, NodeName, Zone};
 
 /// The pauses between attempts. They double each time.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);

@@ -3,11 +3,10 @@
 
 use crate::{Client, Error, SessionStates, Watch, WatchEvent};
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc, time::Duration};
-use tenure_core::{
-    Command, Done, Endpoint, Era, Event, Filter, Incarnation, Instance, Key, Lifecycle, Member,
-    NodeName, NodeRecord, NodeRef, Record, RecordKind, RejectCode, Revision, ServiceName,
-    access::Denied,
-};
+use tenure_core::access::Denied;
+use tenure_core::records::{Instance, Lifecycle, NodeRecord, NodeRef};
+use tenure_core::state::{Command, Done, Event, Filter, Key, Record, RecordKind, RejectCode};
+use tenure_core::values::{Endpoint, Era, Incarnation, Member, NodeName, Revision, ServiceName};
 use tokio::{task::JoinSet, time::timeout};
 
 /// The pause before a retry after a failure.

@@ -7,7 +7,9 @@ use crate::store::{
     Repairs, Store, StoreError, StoreRequest, Upkeep, WriteAccess,
 };
 use std::time::Duration;
-use tenure_core::{BarrierKind, Endpoint, Health, Millis, Moment, Note, Presence, Writes};
+use tenure_core::failover::{Presence, Writes};
+use tenure_core::records::{BarrierKind, Health};
+use tenure_core::values::{Endpoint, Millis, Moment, Note};
 use tokio::time::{Instant, timeout};
 
 const READ_WITHIN: Duration = Duration::from_secs(1);

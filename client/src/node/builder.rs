@@ -8,7 +8,7 @@ use super::{Node, NodeError};
 use crate::member::NodeSpec;
 use crate::{Client, Store};
 use std::{collections::BTreeMap, fmt::Display, net::SocketAddr};
-use tenure_core::{Endpoint, NodeName, ServiceName, Zone};
+use tenure_core::values::{Endpoint, NodeName, ServiceName, Zone};
 use tokio::sync::{oneshot, watch};
 
 /// Describes a node and its instances. [`Client::node`] returns it. [`join`](Self::join) checks all
@@ -149,7 +149,7 @@ impl NodeBuilder {
                 zone,
                 labels: self
                     .is_ephemeral
-                    .then(tenure_core::NodeRecord::ephemeral_labels),
+                    .then(tenure_core::records::NodeRecord::ephemeral_labels),
                 weight: None,
             },
             preference: self.preference,

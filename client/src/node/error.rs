@@ -2,7 +2,9 @@
 
 use crate::member::{JoinError, RegistrationProblem};
 use crate::{Error, Refusal};
-use tenure_core::{NodeName, Note, RejectCode, ServiceName, access::Denied};
+use tenure_core::access::Denied;
+use tenure_core::state::RejectCode;
+use tenure_core::values::{NodeName, Note, ServiceName};
 
 /// Why a program cannot join, or is no node any more. Its sentence says what to do. A retry helps
 /// only after that.

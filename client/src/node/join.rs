@@ -9,11 +9,12 @@ use crate::store::{Maintenance, Reconciler};
 use crate::{Client, Consistency, Error, Sessions, clock};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::{collections::BTreeMap, ops::ControlFlow, time::Duration};
-use tenure_core::agent::{PersistentState, Start};
-use tenure_core::{
-    Automation, Endpoint, Filter, Incarnation, Policy, PrimaryPolicy, Record, RecordKind,
-    ServiceName, lease, summary::NO_PORT,
-};
+use tenure_core::failover::agent::{PersistentState, Start};
+use tenure_core::failover::lease;
+use tenure_core::health::summary::NO_PORT;
+use tenure_core::records::{Automation, Policy, PrimaryPolicy};
+use tenure_core::state::{Filter, Record, RecordKind};
+use tenure_core::values::{Endpoint, Incarnation, ServiceName};
 use tokio::sync::{oneshot, watch};
 
 /// The pause before the node asks again whether a leader answers.

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use program::{Condition, RoleSlot};
 use std::sync::mpsc;
 use std::{collections::BTreeMap, time::Duration};
-use tenure_core::ServiceName;
+use tenure_core::values::ServiceName;
 use tokio::sync::{oneshot, watch};
 
 /// How long `drop` waits for the node to leave. The process may exit right after it.

@@ -9,7 +9,9 @@ use crate::store::{
     Purpose, Store, StoreError, Validity, WriteAccess,
 };
 use std::{ops::Deref, time::Duration};
-use tenure_core::{Endpoint, Health, Millis, Note, ProgramLease, Writes};
+use tenure_core::failover::Writes;
+use tenure_core::records::{Health, ProgramLease};
+use tenure_core::values::{Endpoint, Millis, Note};
 use tokio::{sync::watch, time::timeout};
 
 /// After this time, a program that has not asked for its lease counts as failing.

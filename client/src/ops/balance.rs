@@ -8,7 +8,10 @@ use super::{FindingView, LOOK_EVERY, MovedView, OF_SERVICES, Ops, declined, node
 use crate::Error;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use tenure_core::{NodeId, NodeRef, Note, Problem, RecordKind, ServiceName, Severity, Subject};
+use tenure_core::health::{Problem, Severity};
+use tenure_core::records::{NodeRef, Subject};
+use tenure_core::state::RecordKind;
+use tenure_core::values::{NodeId, Note, ServiceName};
 use tokio::time::{Instant, sleep};
 
 /// The primaries of each node, and how to spread them.
@@ -96,7 +99,7 @@ impl Ops {
                 .any(|finding| forbids_move(finding, service))
         };
         let mut moves = Vec::new();
-        for planned in tenure_core::balance(&state, may_move) {
+        for planned in tenure_core::failover::balance(&state, may_move) {
             moves.push(MoveView {
                 service: planned.service,
                 from: node_name(&state, planned.from),

@@ -13,13 +13,14 @@ use super::{
 };
 use crate::{Error, FailoverOptions, MovedPrimary, ReseedOptions, names};
 use serde::Serialize;
-use tenure_core::{
-    Command, Created, Done, Epoch, Health, Mode, NodeId, NodeRef, Note, Period, Policy, Problem,
-    RecordKind, Revision, Scope, ServiceName, State, Subject, Timestamp, Topology, TopologyPlan,
-    adoption,
-    decision::{Blocker, Fact, PlanBlocker, PlanStep},
-    limits::{BATCH_COMMANDS_MAX, RECEIPTS_PER_SERVICE_MAX},
-    wording::{self, Worded},
+use tenure_core::failover::decision::{Blocker, Fact, PlanBlocker, PlanStep};
+use tenure_core::health::{Problem, adoption};
+use tenure_core::records::{Health, Mode, NodeRef, Policy, Scope, Subject};
+use tenure_core::state::topology::{Topology, TopologyPlan};
+use tenure_core::state::{Command, Created, Done, RecordKind, State};
+use tenure_core::values::limits::{BATCH_COMMANDS_MAX, RECEIPTS_PER_SERVICE_MAX};
+use tenure_core::values::{
+    Epoch, NodeId, Note, Period, Revision, ServiceName, Timestamp, Worded, grammar,
 };
 use tokio::time::{Instant, sleep};
 
@@ -189,7 +190,8 @@ impl End {
     /// # Errors
     /// [`Error::Invalid`] when the end is not in the future by this machine's wall clock.
     pub fn check(self) -> Result<Self, Error> {
-        let now = tenure_core::Millis::from(std::time::UNIX_EPOCH.elapsed().unwrap_or_default());
+        let now =
+            tenure_core::values::Millis::from(std::time::UNIX_EPOCH.elapsed().unwrap_or_default());
         self.timestamp(Timestamp(now.0)).map(|_| self)
     }
 
@@ -225,12 +227,12 @@ pub struct ReseedPlan {
 pub struct InstanceData {
     pub node: String,
     /// Null if the instance has no data, or has not told its position.
-    pub history: Option<tenure_core::HistoryId>,
+    pub history: Option<tenure_core::values::HistoryId>,
     /// In the store's unit: bytes or transactions.
     pub offset: Option<u64>,
     /// The latest of Tenure's test writes in its data. Unlike offsets, these stay comparable after
     /// a restart. Null if it has none, or has not told.
-    pub test_write: Option<tenure_core::TestWrite>,
+    pub test_write: Option<tenure_core::records::TestWrite>,
 }
 
 /// Where a function takes `expected`, the cluster rejects the change unless the record is still at
@@ -525,9 +527,9 @@ impl Ops {
         }
         let what = format!(
             "Marked the {} of {service} as reviewed ({} {}).",
-            wording::agreeing(epochs.len(), "failover", "failovers"),
-            wording::agreeing(epochs.len(), "epoch", "epochs"),
-            wording::listed(&epochs)
+            grammar::agreeing(epochs.len(), "failover", "failovers"),
+            grammar::agreeing(epochs.len(), "epoch", "epochs"),
+            grammar::listed(&epochs)
         );
         let commands = epochs.iter().map(|epoch| Command::Review {
             service: service.clone(),
@@ -574,7 +576,7 @@ impl Ops {
         let what = format!(
             "Automatic failover and repair are paused for {} {}.",
             target.subject,
-            wording::until(until)
+            grammar::until(until)
         );
         let command = Command::SetPause {
             scope: target.scope,

@@ -12,11 +12,12 @@ use crate::copies::{
 use crate::{Consistency, Copies, Error, names};
 use serde::Serialize;
 use std::collections::BTreeMap;
-use tenure_core::{
-    Endpoint, NodeId, NodeRef, RecordKind, ServiceKind, ServiceName, Severity,
-    copies::{CopyState, ITEMS_PER_REQUEST_MAX, ItemName, Summary},
-    wording::listed,
-};
+use tenure_core::copies::{CopyState, ITEMS_PER_REQUEST_MAX, ItemName, Summary};
+use tenure_core::health::Severity;
+use tenure_core::records::{NodeRef, ServiceKind};
+use tenure_core::state::RecordKind;
+use tenure_core::values::grammar::listed;
+use tenure_core::values::{Endpoint, NodeId, ServiceName};
 
 /// The items of one service, and the progress of their repair.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

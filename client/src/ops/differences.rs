@@ -3,7 +3,8 @@
 use super::values::{self, Pair};
 use serde::Serialize;
 use std::collections::BTreeMap;
-use tenure_core::{Attributes, Command, Endpoint, State, Zone};
+use tenure_core::state::{Command, State};
+use tenure_core::values::{Attributes, Endpoint, Zone};
 
 /// One value that a step changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

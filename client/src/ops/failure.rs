@@ -3,7 +3,8 @@
 use crate::{Error, Refusal};
 use serde::Serialize;
 use std::fmt::Display;
-use tenure_core::{decision::Blocker, wording::Worded};
+use tenure_core::failover::decision::Blocker;
+use tenure_core::values::Worded;
 
 /// The kind of a failure. Programs read these words, so they are stable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -138,7 +139,7 @@ impl From<Error> for OpsError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::decision::Blocker;
+    use tenure_core::failover::decision::Blocker;
 
     #[test]
     fn a_blocked_command_has_the_code_and_values_of_its_blocker() {

@@ -6,13 +6,13 @@
 
 use super::{SpreadView, node_name, node_names};
 use serde::Serialize;
-use tenure_core::{
-    Completeness, Epoch, FenceProof, Ground, Millis, NodeId, Phase, Position, Receipt, Returned,
-    RunbookCode, ServiceName, State, Timestamp,
-    controller::{Explanation, Forecast},
-    decision::{Activity, Blocker, BlockerKind, Evidence, Fact, PassedOver},
-    wording::Worded,
+use tenure_core::failover::decision::{Activity, Blocker, BlockerKind, Fact};
+use tenure_core::health::{Explanation, Forecast, RunbookCode};
+use tenure_core::records::{
+    Completeness, Evidence, FenceProof, Ground, PassedOver, Phase, Receipt, Returned,
 };
+use tenure_core::state::State;
+use tenure_core::values::{Epoch, Millis, NodeId, Position, ServiceName, Timestamp, Worded};
 
 /// The reason why the leader does nothing. `kind` and `number` name the kind of reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -145,7 +145,7 @@ impl ForecastView {
 #[non_exhaustive]
 pub struct ZoneForecastView {
     /// What would be left of Tenure's servers.
-    pub quorum: tenure_core::zones::QuorumForecast,
+    pub quorum: tenure_core::health::zones::QuorumForecast,
     /// Each service that would be affected. These forecasts hold only if the quorum lasts.
     pub services: Vec<ForecastView>,
 }

@@ -4,7 +4,8 @@
 use super::{Ops, find_service};
 use crate::Error;
 use crate::names;
-use tenure_core::{Command, Instance, InstanceRole, NodeRef, PauseKind, RecordKind, Scope, State};
+use tenure_core::records::{Instance, InstanceRole, NodeRef, PauseKind, Scope};
+use tenure_core::state::{Command, RecordKind, State};
 
 const KINDS: [RecordKind; 5] = [
     RecordKind::Node,
@@ -94,7 +95,7 @@ impl Ops {
             };
             match self.client.admin().execute(command).await {
                 Err(Error::Rejected(rejection))
-                    if rejection.code == tenure_core::RejectCode::NotFound => {}
+                    if rejection.code == tenure_core::state::RejectCode::NotFound => {}
                 removed => drop(removed?),
             }
         }

@@ -58,14 +58,13 @@ use crate::{
 };
 use status::DigestError;
 use std::{collections::BTreeSet, time::Duration};
-use tenure_core::{
-    Endpoint, Epoch, Filter, HistoryEntry, NodeId, NodeRecord, NodeRef, Phase, Problem, Record,
-    RecordKind, ServerId, Service, ServiceName, Severity, State, Zone,
-    controller::{Forecast, Hearing},
-    limits::RECEIPTS_PER_SERVICE_MAX,
-    wording,
-    zones::QuorumForecast,
-};
+use tenure_core::failover::controller::Hearing;
+use tenure_core::health::zones::QuorumForecast;
+use tenure_core::health::{Forecast, Problem, Severity};
+use tenure_core::records::{HistoryEntry, NodeRecord, NodeRef, Phase, Service};
+use tenure_core::state::{Filter, Record, RecordKind, State};
+use tenure_core::values::limits::RECEIPTS_PER_SERVICE_MAX;
+use tenure_core::values::{Endpoint, Epoch, NodeId, ServerId, ServiceName, Zone, grammar};
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long `status` waits for a leader before it takes the view of one server. Several elections
@@ -335,7 +334,7 @@ impl Ops {
             all => Err(Error::Invalid(format!(
                 "the cluster has {} services, so name one of them, such as {}",
                 all.len(),
-                wording::join(all.get(..SHOWN_MAX).unwrap_or(all), ", ")
+                grammar::join(all.get(..SHOWN_MAX).unwrap_or(all), ", ")
             ))),
         }
     }
@@ -510,7 +509,7 @@ pub fn find_node<'a>(state: &'a State, node: &NodeRef) -> Result<&'a NodeRecord,
     let known = match names.len() {
         0 => "The cluster has no nodes".to_owned(),
         1 => format!("The only node is {}", names[0]),
-        2..=SHOWN_MAX => format!("The nodes are {}", wording::listed(&names)),
+        2..=SHOWN_MAX => format!("The nodes are {}", grammar::listed(&names)),
         count => format!(
             "The nodes are {} and {} more",
             names[..SHOWN_MAX].join(", "),

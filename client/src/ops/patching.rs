@@ -3,9 +3,10 @@
 
 use super::{OF_SERVICES, Ops, declined, find_node};
 use crate::Error;
-use tenure_core::{
-    Command, Lifecycle, NodeRecord, NodeRef, Note, RecordKind, ServerId, wording::listed,
-};
+use tenure_core::records::{Lifecycle, NodeRecord, NodeRef};
+use tenure_core::state::{Command, RecordKind};
+use tenure_core::values::grammar::listed;
+use tenure_core::values::{Note, ServerId};
 
 /// How far a machine is on its way to being patched.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,10 +7,14 @@
 use super::values;
 use serde::Serialize;
 use std::{collections::BTreeSet, fmt, sync::Arc};
-use tenure_core::{
-    Assignment, Attributes, Automation, Endpoint, Epoch, Health, Instance, InstanceFacts, Key,
-    NodeId, NodeRecord, Note, Pause, Pin, Position, Record, Revision, Scope, ServerRecord, Service,
-    ServiceName, Settings, State, Subject, Timestamp, controller::Hearing,
+use tenure_core::failover::controller::Hearing;
+use tenure_core::records::{
+    Assignment, Automation, Health, Instance, InstanceFacts, NodeRecord, Pause, Pin, Scope,
+    ServerRecord, Service, Settings, Subject,
+};
+use tenure_core::state::{Key, Record, State};
+use tenure_core::values::{
+    Attributes, Endpoint, Epoch, NodeId, Note, Position, Revision, ServiceName, Timestamp,
 };
 
 /// The name of a node, or its number when the state does not contain the node.

@@ -7,9 +7,10 @@
 use super::{Ops, declined, find_service};
 use crate::{Error, FailoverOptions, names};
 use serde::Serialize;
-use tenure_core::{
-    Epoch, Millis, NodeRef, Note, PinKind, Policy, Problem, RecordKind, ServiceName,
-};
+use tenure_core::health::Problem;
+use tenure_core::records::{NodeRef, PinKind, Policy};
+use tenure_core::state::RecordKind;
+use tenure_core::values::{Epoch, Millis, Note, ServiceName};
 
 /// How a rehearsal moves the primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

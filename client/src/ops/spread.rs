@@ -4,12 +4,11 @@ use super::{OF_SERVICES, Ops, node_name};
 use crate::{Consistency, Error, copies::ItemCopies};
 use serde::Serialize;
 use std::fmt;
-use tenure_core::stopping::serving_nodes;
-use tenure_core::{
-    CopiesPolicy, Millis, NodeId, Policy, ServiceName,
-    copies::{CopyState, ITEMS_PER_REQUEST_MAX},
-    wording::{agreeing, counted, join},
-};
+use tenure_core::copies::{CopyState, ITEMS_PER_REQUEST_MAX};
+use tenure_core::health::stopping::serving_nodes;
+use tenure_core::records::{CopiesPolicy, Policy};
+use tenure_core::values::grammar::{agreeing, counted, join};
+use tenure_core::values::{Millis, NodeId, ServiceName};
 
 /// The instances that share the work of a service of the kind `peers` or `copies`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

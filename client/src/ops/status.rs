@@ -6,9 +6,11 @@
 
 use crate::{ClusterStatus, Error, PrimaryStatus, RaftStatus, ServerDigest, ServerState};
 use serde::Serialize;
-use tenure_core::story::{self, Story};
-use tenure_core::summary::{ServiceSummary, ServingState};
-use tenure_core::{Finding, Millis, Problem, RunbookCode, Severity, Subject, wording::Worded};
+use tenure_core::health::story::{self, Story};
+use tenure_core::health::summary::{ServiceSummary, ServingState};
+use tenure_core::health::{Finding, Problem, RunbookCode, Severity};
+use tenure_core::records::Subject;
+use tenure_core::values::{Millis, Worded};
 
 /// The health of the cluster, as the leader sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -141,7 +143,7 @@ pub struct ServerView {
     pub voter: bool,
     pub leader: bool,
     /// The node on the server's machine, if that is known.
-    pub node: Option<tenure_core::NodeName>,
+    pub node: Option<tenure_core::values::NodeName>,
     /// Number of log entries that the server still lacks, according to the leader.
     pub lag: Option<u64>,
     pub reachable: bool,

@@ -3,8 +3,9 @@
 use super::{OF_SERVICES, Ops, find_node, not_found, spread::spreads};
 use crate::Error;
 use serde::Serialize;
-use tenure_core::stopping::{self, StopObstacle};
-use tenure_core::{NodeRef, ServerId};
+use tenure_core::health::stopping::{self, StopObstacle};
+use tenure_core::records::NodeRef;
+use tenure_core::values::ServerId;
 
 /// Whether a server and a node may stop now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -4,10 +4,11 @@ use super::values::{self, Pair};
 use crate::Error;
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use tenure_core::{
-    Endpoint, NodeName, ServiceKind, ServiceName, State, Topology, TopologyInstance, TopologyNode,
-    TopologyService, limits::WEIGHT_MAX,
-};
+use tenure_core::records::ServiceKind;
+use tenure_core::state::State;
+use tenure_core::state::topology::{Topology, TopologyInstance, TopologyNode, TopologyService};
+use tenure_core::values::limits::WEIGHT_MAX;
+use tenure_core::values::{Endpoint, NodeName, ServiceName};
 
 /// The preference of an instance for which the file gives none.
 const DEFAULT_PREFERENCE: u32 = 100;
@@ -167,7 +168,8 @@ fn parse_service(section: ServiceSection) -> Result<TopologyService, Error> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use tenure_core::{Millis, Policy};
+    use tenure_core::records::Policy;
+    use tenure_core::values::Millis;
     use tenure_garble::{frugally, garbled_text};
 
     const EXAMPLE: &str = include_str!("../../../docs/examples/topology.toml");
@@ -182,7 +184,7 @@ mod tests {
         let service = topology.services.values().next().unwrap();
         assert_eq!(service.instances.values().next().unwrap().preference, 100);
         assert!(
-            matches!(service.policy, Policy::Primary(primary) if (primary.mode, primary.outage_ms) == (tenure_core::Mode::STRICT, Millis(1_000)))
+            matches!(service.policy, Policy::Primary(primary) if (primary.mode, primary.outage_ms) == (tenure_core::records::Mode::STRICT, Millis(1_000)))
         );
     }
 

@@ -7,7 +7,8 @@
 use super::{DoneView, Ops, StatusView, declined};
 use crate::Error;
 use serde::Serialize;
-use tenure_core::{Command, RecordKind, wording::listed};
+use tenure_core::state::{Command, RecordKind};
+use tenure_core::values::grammar::listed;
 
 /// The versions of all servers, agents and proxies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

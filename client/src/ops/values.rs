@@ -8,7 +8,8 @@ use crate::Error;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
-use tenure_core::{Period, PeriodError, Policy, PrimaryPolicy, ServiceKind};
+use tenure_core::records::{Policy, PrimaryPolicy, ServiceKind};
+use tenure_core::values::{Period, PeriodError};
 
 /// A key and its value, as people write them.
 pub type Pair = (String, String);
@@ -199,7 +200,9 @@ pub fn changed_policy(policy: Policy, given: &[Pair]) -> Result<Policy, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::{Automation, ControlLoss, Millis, Mode, PrimaryPolicy, TopologyNode};
+    use tenure_core::records::{Automation, ControlLoss, Mode, PrimaryPolicy};
+    use tenure_core::state::topology::TopologyNode;
+    use tenure_core::values::Millis;
 
     fn given(line: &str) -> Vec<Pair> {
         let pairs = line

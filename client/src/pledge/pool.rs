@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use tenure_core::{Endpoint, NodeId};
+use tenure_core::values::{Endpoint, NodeId};
 use tenure_proto::net::Channel;
 use tokio::time::Instant;
 

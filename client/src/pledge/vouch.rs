@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use tenure_core::vouching::DataEvidence;
-use tenure_core::{DataId, Endpoint, NodeId, ServiceName};
+use tenure_core::failover::vouching::DataEvidence;
+use tenure_core::values::{DataId, Endpoint, NodeId, ServiceName};
 use tenure_proto::v1::{self, pledge_client::PledgeClient};
 use tokio::time::{Instant, timeout};
 use tonic::Status;

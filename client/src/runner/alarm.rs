@@ -4,7 +4,7 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tenure_core::Moment;
+use tenure_core::values::Moment;
 
 use crate::clock::now;
 
@@ -74,7 +74,7 @@ mod kernel {
         Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
         timerfd_settime,
     };
-    use tenure_core::Moment;
+    use tenure_core::values::Moment;
     use tokio::io::{Interest, unix::AsyncFd};
 
     #[derive(Debug)]
@@ -139,7 +139,7 @@ async fn rings_at(due: &AtomicU64) -> io::Result<()> {
 mod tests {
     use super::*;
     use std::time::Duration;
-    use tenure_core::Millis;
+    use tenure_core::values::Millis;
 
     const BOUND: Duration = Duration::from_secs(30);
 

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use tenure_core::store::{Aspect, Goal, Observation, Observed, StoreRequest};
-use tenure_core::{Note, ServiceName};
+use tenure_core::failover::store::{Aspect, Goal, Observation, Observed, StoreRequest};
+use tenure_core::values::{Note, ServiceName};
 use tokio::time::Instant;
 
 use crate::store::{StoreError, describe};

@@ -4,12 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::agent::{AgentInput, WriteRight};
-use tenure_core::store::{
+use tenure_core::failover::agent::{AgentInput, WriteRight};
+use tenure_core::failover::store::{
     Aspect, Conclusion, Goal, Maintenance, Observation, Observed, Proof, Reporter, RequestError,
     StoreRequest,
 };
-use tenure_core::{Ballot, Epoch, Health, Millis, Note, Position, Presence, ServiceName, Writes};
+use tenure_core::failover::{Presence, Writes};
+use tenure_core::records::Health;
+use tenure_core::recovery::Ballot;
+use tenure_core::values::{Epoch, Millis, Note, Position, ServiceName};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{Instrument, Span};

@@ -19,9 +19,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::agent::{Agent, AgentInput, AgentOutput, PersistentState, Start};
-use tenure_core::store::Observation;
-use tenure_core::{Grant, Heartbeat, Millis, Moment, ServiceName};
+use tenure_core::failover::agent::{Agent, AgentInput, AgentOutput, PersistentState, Start};
+use tenure_core::failover::store::Observation;
+use tenure_core::failover::{Grant, Heartbeat};
+use tenure_core::values::{Millis, Moment, ServiceName};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 

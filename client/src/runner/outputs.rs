@@ -8,9 +8,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::agent::{AgentInput, AgentOutput, PersistentService, PersistentState, WriteRight};
-use tenure_core::store::StoreRequest;
-use tenure_core::{Endpoint, NodeId, PledgeRequest, ServiceName};
+use tenure_core::failover::PledgeRequest;
+use tenure_core::failover::agent::{
+    AgentInput, AgentOutput, PersistentService, PersistentState, WriteRight,
+};
+use tenure_core::failover::store::StoreRequest;
+use tenure_core::values::{Endpoint, NodeId, ServiceName};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tenure_core::{Endpoint, Fault, FaultKind, Note, PledgeRequest};
+use tenure_core::failover::{Fault, FaultKind, PledgeRequest};
+use tenure_core::values::{Endpoint, Note};
 
 use super::SharedState;
 use crate::pledge::PledgeSender;

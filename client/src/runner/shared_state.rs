@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 
 use parking_lot::{Mutex, MutexGuard};
-use tenure_core::agent::{Agent, AgentInput, AgentOutput, WriteRight};
-use tenure_core::store::{FenceKind, Observation, StoreRequest};
-use tenure_core::vouching::Sighting;
-use tenure_core::{Fault, Moment, ServiceName};
+use tenure_core::failover::Fault;
+use tenure_core::failover::agent::{Agent, AgentInput, AgentOutput, WriteRight};
+use tenure_core::failover::store::{FenceKind, Observation, StoreRequest};
+use tenure_core::failover::vouching::Sighting;
+use tenure_core::values::{Moment, ServiceName};
 use tokio::sync::watch;
 
 /// Why the agent fences an instance, as the metrics name it.

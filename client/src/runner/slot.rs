@@ -1,9 +1,10 @@
 //! What the runner leaves for the task of an instance. A new order replaces one that has not begun.
 
 use parking_lot::Mutex;
-use tenure_core::agent::WriteRight;
-use tenure_core::store::{Goal, Maintenance, StoreRequest};
-use tenure_core::{Ballot, Epoch};
+use tenure_core::failover::agent::WriteRight;
+use tenure_core::failover::store::{Goal, Maintenance, StoreRequest};
+use tenure_core::recovery::Ballot;
+use tenure_core::values::Epoch;
 use tokio::sync::Notify;
 
 use crate::store::Validity;

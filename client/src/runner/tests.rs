@@ -1,14 +1,14 @@
 //! The checks between the state machine and a store. The agent's tests run the runner with a real
 //! state file.
 
-use tenure_core::agent::WriteRight;
-use tenure_core::store::{
+use tenure_core::failover::agent::WriteRight;
+use tenure_core::failover::store::{
     Acks, Aspect, Conclusion, Intents, Maintenance, PrimaryGoal, RequestError, StoreRequest,
 };
-use tenure_core::{
-    ControlLoss, DesiredRole, Directive, Epoch, HighWaterMark, Incarnation, Lifecycle, Member,
-    NodeId, ServerId,
-};
+use tenure_core::failover::{DesiredRole, Directive};
+use tenure_core::records::{ControlLoss, Lifecycle};
+use tenure_core::recovery::HighWaterMark;
+use tenure_core::values::{Epoch, Incarnation, Member, NodeId, ServerId};
 use tokio::time::timeout;
 
 use super::slot::Order;
@@ -314,7 +314,7 @@ impl crate::store::IntentLog for LostJournal {
 async fn a_maintenance_that_ends_by_a_restore_makes_no_data_trusted() {
     let first = HighWaterMark::default().ballot();
     let restored = HighWaterMark {
-        lineage: tenure_core::recovery::Lineage(1),
+        lineage: tenure_core::records::Lineage(1),
         ..Default::default()
     }
     .ballot();
@@ -361,7 +361,7 @@ impl Link for Generous {
             epoch: Epoch(1),
             leaseholder: None,
             wanted: DesiredRole::Primary {
-                acks: tenure_core::store::Acks::WaitFor(0),
+                acks: tenure_core::failover::store::Acks::WaitFor(0),
                 members: BTreeMap::new(),
                 detached: BTreeSet::new(),
             },

@@ -13,7 +13,9 @@ use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
-use tenure_core::{Endpoint, Grant, Heartbeat, Member, ServerId, access::Denied};
+use tenure_core::access::Denied;
+use tenure_core::failover::{Grant, Heartbeat};
+use tenure_core::values::{Endpoint, Member, ServerId};
 
 use tenure_proto::ParseError;
 use tenure_proto::net::Channel;

@@ -5,7 +5,8 @@
 //! leader answers each one. All servers still receive one heartbeat a minute.
 
 use std::time::Duration;
-use tenure_core::{Grant, Heartbeat, Millis, ServerId};
+use tenure_core::failover::{Grant, Heartbeat};
+use tenure_core::values::{Millis, ServerId};
 use tokio::time::Instant;
 
 /// A heartbeat interval counts as long above this limit. The leader of a large deployment asks for

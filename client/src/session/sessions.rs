@@ -12,10 +12,10 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tenure_core::{
-    Endpoint, Era, Event, Filter, Grant, Heartbeat, Key, Member, NodeId, Record, RecordKind,
-    ServerId, ServerStatus,
-};
+use tenure_core::failover::{Grant, Heartbeat};
+use tenure_core::records::ServerStatus;
+use tenure_core::state::{Event, Filter, Key, Record, RecordKind};
+use tenure_core::values::{Endpoint, Era, Member, NodeId, ServerId};
 use tokio::{
     sync::{mpsc, watch},
     task::{AbortHandle, JoinSet},

@@ -2,7 +2,7 @@
 
 use parking_lot::{Mutex, MutexGuard};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tenure_core::{Endpoint, ServerId};
+use tenure_core::values::{Endpoint, ServerId};
 use tokio::{sync::watch, time::Instant};
 
 /// For this long after a grant, the process assumes that the leader still accepts it as the member.

@@ -2,10 +2,11 @@
 
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
-use tenure_core::{
-    CopyOrder, Health, Note, OrderKind, OrderProgress, OrderReport, StorageNodeStatus,
-    copies::ItemName,
+use tenure_core::copies::{
+    CopyOrder, ItemName, OrderKind, OrderProgress, OrderReport, StorageNodeStatus,
 };
+use tenure_core::records::Health;
+use tenure_core::values::Note;
 use tokio::sync::{Notify, watch};
 
 /// Most bad copies that a heartbeat names. One is enough to have the leader verify all copies of

@@ -16,7 +16,8 @@ use std::{
     sync::Arc,
     time::{SystemTime, UNIX_EPOCH},
 };
-use tenure_core::{Endpoint, Health, Member, NodeName, Note, ServiceName, Zone};
+use tenure_core::records::Health;
+use tenure_core::values::{Endpoint, Member, NodeName, Note, ServiceName, Zone};
 use tokio::{sync::watch, task::JoinSet};
 
 /// The identity and the settings of a storage node.

@@ -2,7 +2,8 @@
 
 use super::book::{OrderBook, OrderName, Taken, name};
 use std::sync::Arc;
-use tenure_core::{CopyOrder, OrderProgress, StoredCopy, limits::ORDER_WHY_BYTES_MAX};
+use tenure_core::copies::{CopyOrder, OrderProgress, StoredCopy};
+use tenure_core::values::limits::ORDER_WHY_BYTES_MAX;
 use tokio::sync::watch;
 
 /// An order for a storage node. Report the outcome with [`Order::stored`], [`Order::missing`] or

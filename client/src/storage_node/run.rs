@@ -7,11 +7,12 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tenure_core::{
-    Automation, Health, Member, Millis, Moment, Note, Presence, ServiceName, StorageNodeStatus,
-    agent::{Agent, AgentInput, AgentOutput, PersistentState, Start},
-    store::{Observation, Observed},
-};
+use tenure_core::copies::StorageNodeStatus;
+use tenure_core::failover::Presence;
+use tenure_core::failover::agent::{Agent, AgentInput, AgentOutput, PersistentState, Start};
+use tenure_core::failover::store::{Observation, Observed};
+use tenure_core::records::{Automation, Health};
+use tenure_core::values::{Member, Millis, Moment, Note, ServiceName};
 
 /// Minimum time between two ticks. An overdue tick could otherwise cause a busy loop.
 const SHORTEST: Duration = Duration::from_millis(1);

@@ -1,8 +1,8 @@
 //! Plain descriptions of what a node does to an instance, for its log.
 
-use tenure_core::store::{Aspect, FenceKind, Goal, Proof, StoreRequest};
-use tenure_core::wording::counted;
-use tenure_core::{Position, ServiceName};
+use tenure_core::failover::store::{Aspect, FenceKind, Goal, Proof, StoreRequest};
+use tenure_core::values::grammar::counted;
+use tenure_core::values::{Position, ServiceName};
 
 /// What a request is meant to do, to follow "could not":
 /// `promote redis-server to primary in epoch 1`.
@@ -100,8 +100,8 @@ fn position(position: &Position) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::Epoch;
-    use tenure_core::store::{Acks, PrimaryGoal};
+    use tenure_core::failover::store::{Acks, PrimaryGoal};
+    use tenure_core::values::Epoch;
 
     #[test]
     fn requests_read_as_sentences() {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use tenure_core::store::{Halt, RequestError, Withheld};
-use tenure_core::{Millis, Note};
+use tenure_core::failover::store::{Halt, RequestError, Withheld};
+use tenure_core::values::{Millis, Note};
 
 /// Why a store could not be read or changed. An [`io::Error`] converts into this with `?`.
 ///

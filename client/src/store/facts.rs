@@ -1,9 +1,11 @@
 //! The facts, the plan and the report of a store that applies a whole goal at once.
 
-use tenure_core::store::{Attempt, Goal, Next, Observation, Observed, Proof, in_one_step};
-use tenure_core::{
-    Epoch, Health, HistoryId, InstanceFacts, Note, Position, Presence, Rejoin, Writes,
+use tenure_core::failover::store::{
+    Attempt, Goal, Next, Observation, Observed, Proof, in_one_step,
 };
+use tenure_core::failover::{Presence, Writes};
+use tenure_core::records::{Health, InstanceFacts, Rejoin};
+use tenure_core::values::{Epoch, HistoryId, Note, Position};
 
 /// What an instance is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

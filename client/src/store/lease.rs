@@ -2,7 +2,7 @@
 
 use crate::clock;
 use std::time::Duration;
-use tenure_core::{Epoch, Millis, Moment};
+use tenure_core::values::{Epoch, Millis, Moment};
 use tokio::sync::watch;
 
 /// Tells whether this instance may act as primary. All clones tell the same.
@@ -133,7 +133,7 @@ impl Validity {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::Millis;
+    use tenure_core::values::Millis;
 
     #[tokio::test]
     async fn a_lease_ends_by_the_clock_alone_and_no_renewal_brings_it_back() {

@@ -24,14 +24,14 @@ pub use facts::{Facts, InstanceMode};
 pub use lease::Validity;
 pub use presence::{PresenceSender, PresenceWatch};
 pub use reconciler::{IntentLog, Reconciler};
-pub use tenure_core::store::{
+pub use tenure_core::failover::store::{
     Acks, Aspect, Attempt, FenceKind, Goal, Intent, Maintenance, Next, Observation, Observed,
     Planned, Precondition, PrimaryGoal, Proof, Repair, Repairs, StepKind, StoreRequest,
     StoreVersion, Upkeep, warn,
 };
 
 use std::fmt::{Debug, Display};
-use tenure_core::{Endpoint, Position};
+use tenure_core::values::{Endpoint, Position};
 
 /// One instance of a service with data.
 ///
@@ -119,7 +119,7 @@ pub trait Store: Send + 'static {
     ///
     /// # Errors
     /// [`StoreError::Blocked`] if the store cannot do that, which is the default. A retry is safe.
-    fn rebuild(&mut self, _epoch: tenure_core::Epoch) -> Result<(), StoreError> {
+    fn rebuild(&mut self, _epoch: tenure_core::values::Epoch) -> Result<(), StoreError> {
         let why =
             "this driver cannot copy data. Replace the replica's data with the store's own tools";
         Err(StoreError::Blocked(why.to_owned()))

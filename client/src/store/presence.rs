@@ -1,6 +1,6 @@
 //! Reports at once that an instance's process has exited or started.
 
-use tenure_core::Presence;
+use tenure_core::failover::Presence;
 use tokio::sync::watch;
 
 /// The state of a process, and the number of its exits so far.

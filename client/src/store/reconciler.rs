@@ -19,11 +19,12 @@ mod tests;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures_util::future::BoxFuture;
-use tenure_core::store::{
+use tenure_core::failover::store::{
     AdmittedStep, Aspect, FenceKind, Goal, Intents, LoopTime, Maintenance, Observation, Observed,
     Proof, Pursuit, Reconciliation, RepairRound, StepOutcome, StoreRequest, Turn,
 };
-use tenure_core::{Health, Note, Position, Timestamp};
+use tenure_core::records::Health;
+use tenure_core::values::{Note, Position, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use super::{FenceResult, PresenceWatch, Purpose, Store, StoreError, Validity, WriteAccess};

@@ -3,7 +3,7 @@
 
 use super::Validity;
 use crate::clock;
-use tenure_core::{Epoch, Millis};
+use tenure_core::values::{Epoch, Millis};
 
 const DAY: Millis = Millis(24 * 3_600_000);
 

@@ -2,7 +2,8 @@
 
 use crate::Error;
 use std::collections::BTreeMap;
-use tenure_core::{Event, Key, Millis, Record, Revision};
+use tenure_core::state::{Event, Key, Record};
+use tenure_core::values::{Millis, Revision};
 use tenure_proto::{
     ParseError,
     v1::{self, watch_response::Kind},
@@ -200,7 +201,7 @@ impl Cursor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::NodeId;
+    use tenure_core::values::NodeId;
 
     fn message(revision: u64, kind: Option<Kind>) -> v1::WatchResponse {
         let header = v1::Header {

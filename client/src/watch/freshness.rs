@@ -3,7 +3,7 @@
 use crate::clock;
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
-use tenure_core::Moment;
+use tenure_core::values::Moment;
 
 /// The age that a server has given for its state, and when its message was read.
 #[derive(Debug, Clone, Copy)]

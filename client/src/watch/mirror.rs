@@ -3,7 +3,7 @@
 use super::pair::Pair;
 use crate::{Error, shared::Shared};
 use std::{collections::BTreeMap, sync::Arc};
-use tenure_core::{Filter, Key, Record};
+use tenure_core::state::{Filter, Key, Record};
 
 /// A local copy of the records that match a filter. [`Client::mirror`](crate::Client::mirror)
 /// returns it.

@@ -4,7 +4,8 @@
 use super::{Freshness, event::WatchEvent, slot::PairSlot, stream::Watch};
 use crate::{Error, shared::Shared};
 use std::{collections::BTreeMap, sync::Arc};
-use tenure_core::{Event, Filter, Key, Record, Revision};
+use tenure_core::state::{Event, Filter, Key, Record};
+use tenure_core::values::Revision;
 
 /// The records that a watch has reported so far.
 pub(crate) type Records = BTreeMap<Key, Record>;
@@ -175,7 +176,8 @@ fn change(records: &mut Records, events: Vec<Event>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::{Assignment, ServiceName};
+    use tenure_core::records::Assignment;
+    use tenure_core::values::ServiceName;
 
     #[test]
     fn events_add_replace_and_remove_records() {

@@ -2,7 +2,9 @@
 
 use super::{Pair, Records};
 use crate::{Client, Error, Refusal, ops::find_service};
-use tenure_core::{Filter, Key, Record, RecordKind, Revision, Service, ServiceKind, ServiceName};
+use tenure_core::records::{Service, ServiceKind};
+use tenure_core::state::{Filter, Key, Record, RecordKind};
+use tenure_core::values::{Revision, ServiceName};
 
 /// Watches some kinds of record of a service, which must exist and be of this kind. Also returns
 /// the first view.

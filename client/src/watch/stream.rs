@@ -18,7 +18,8 @@ use std::{
     task::{Context, Poll, ready},
     time::Duration,
 };
-use tenure_core::{Filter, Millis};
+use tenure_core::state::Filter;
+use tenure_core::values::Millis;
 use tenure_proto::{filter_to_wire, v1};
 use tokio::time::{Instant, Sleep};
 use tokio_stream::Stream;
@@ -237,7 +238,7 @@ impl Watch {
         let why = format!(
             "the watched Tenure server may be cut off from the others, because its state is {age} old and this client \
              accepts at most {}; the watch reconnects by itself",
-            tenure_core::Millis::from(most)
+            tenure_core::values::Millis::from(most)
         );
         Err(Lost::Elsewhere(why))
     }
@@ -254,7 +255,7 @@ impl Watch {
         }
         let why = format!(
             "the server sent nothing for {}",
-            tenure_core::Millis::from(silence)
+            tenure_core::values::Millis::from(silence)
         );
         Poll::Ready(Lost::Elsewhere(why))
     }

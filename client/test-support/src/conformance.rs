@@ -3,7 +3,7 @@
 use crate::harness::{REQUEST_WITHIN, StoreHarness, primary_goal};
 use std::time::Duration;
 use tenure_client::store::{Aspect, FenceKind, Goal, Store, StoreError};
-use tenure_core::{Epoch, Millis};
+use tenure_core::values::{Epoch, Millis};
 use tokio::time::timeout;
 
 /// A store may hold a write back instead of refusing it. After this long, the write counts as not

@@ -5,7 +5,8 @@ use tenure_client::store::{
     Acks, Aspect, FenceKind, Goal, Observation, PrimaryGoal, Proof, Reconciler, Store, StoreError,
     StoreRequest, Validity, test_lease,
 };
-use tenure_core::{Endpoint, Epoch, NodeId, ReplicaKind};
+use tenure_core::failover::store::ReplicaKind;
+use tenure_core::values::{Endpoint, Epoch, NodeId};
 use tokio::time::{sleep, timeout};
 
 /// How long a store may take for one request, with all retries.

@@ -1,7 +1,8 @@
 //! The Admin service of a fake server.
 
 use super::{Mishap, Server, id};
-use tenure_core::{Command, Done, NodeName, Outcome, RequestId};
+use tenure_core::state::{Command, Done, Outcome, RequestId};
+use tenure_core::values::NodeName;
 use tenure_proto::{
     refusal,
     v1::{self, admin_server::Admin},
@@ -101,9 +102,9 @@ impl Admin for Server {
     async fn status(&self, _: Request<v1::StatusRequest>) -> Answer<v1::StatusResponse> {
         let inner = self.shared.lock();
         let leader = inner.leader.map_or(0, |at| id(at).0);
-        let finding = tenure_core::Problem::NoPrimary.of(
-            tenure_core::Subject::Services,
-            tenure_core::Severity::Warning,
+        let finding = tenure_core::health::Problem::NoPrimary.of(
+            tenure_core::records::Subject::Services,
+            tenure_core::health::Severity::Warning,
         );
         let finding = v1::Finding::from(&finding);
         Ok(Response::new(v1::StatusResponse {
@@ -119,9 +120,9 @@ impl Admin for Server {
         let step = |node: v1::topology::Node| {
             let name = NodeName::new(&node.name).unwrap();
             let command = Command::RemoveNode {
-                node: tenure_core::NodeRef::Name(name),
-                expected: tenure_core::Revision(1),
-                reason: tenure_core::Note::default(),
+                node: tenure_core::records::NodeRef::Name(name),
+                expected: tenure_core::values::Revision(1),
+                reason: tenure_core::values::Note::default(),
             };
             v1::plan_response::Step {
                 what: None,

@@ -2,7 +2,8 @@
 
 use super::{Server, Watched};
 use std::pin::Pin;
-use tenure_core::{Record, ServiceName};
+use tenure_core::state::Record;
+use tenure_core::values::ServiceName;
 use tenure_proto::{
     parse_filter, refusal,
     v1::{self, discovery_server::Discovery, refusal::Reason},

@@ -15,9 +15,8 @@ use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
 };
-use tenure_core::{
-    Command, Endpoint, Envelope, LogIndex, Note, Outcome, RequestId, ServerId, State, Timestamp,
-};
+use tenure_core::state::{Command, Envelope, Outcome, RequestId, State};
+use tenure_core::values::{Endpoint, LogIndex, Note, ServerId, Timestamp};
 use tenure_proto::{
     refusal,
     v1::{

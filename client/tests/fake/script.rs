@@ -1,7 +1,7 @@
 //! Messages for the watch scripts of a fake server.
 
 use super::Watched;
-use tenure_core::Record;
+use tenure_core::state::Record;
 use tenure_proto::v1::{self, watch_response::Kind};
 
 pub fn message(revision: u64, age_ms: u64, kind: Kind) -> Watched {

@@ -3,7 +3,7 @@
 
 use super::{Server, id};
 use std::pin::Pin;
-use tenure_core::Grant;
+use tenure_core::failover::Grant;
 use tenure_proto::v1::{self, member_message, server_message, session_server::Session};
 use tokio::sync::mpsc;
 use tokio_stream::{Stream, StreamExt, wrappers::UnboundedReceiverStream};

@@ -2,7 +2,9 @@
 //! id.
 
 use super::{Ca, Fingerprint, JoinTokenRecord, KeyEntry, Principal, Rights};
-use crate::{Endpoint, Incarnation, NodeId, NodeName, Revision, ServerId, ServiceName, Timestamp};
+use crate::values::{
+    Endpoint, Incarnation, NodeId, NodeName, Revision, ServerId, ServiceName, Timestamp,
+};
 use minicbor::{Decode, Encode};
 use std::collections::BTreeSet;
 
@@ -58,7 +60,7 @@ pub enum AccessCommand {
     /// Gives the proxies of a node a key of their own, in place of any earlier one.
     #[n(13)] KeyProxy {
         /// The node.
-        #[n(0)] of: crate::NodeId,
+        #[n(0)] of: crate::values::NodeId,
         /// The key.
         #[n(1)] key: KeyEntry,
     },

@@ -2,10 +2,9 @@
 //! and what the caller may do.
 //!
 //! The core compares fingerprints. It hashes nothing, and holds no secret.
-//! [`State::may`](crate::State::may) has the rules.
+//! [`State::may`](crate::state::State::may) has the rules.
 
 mod command;
-mod hosts;
 mod principal;
 mod reasons;
 mod records;
@@ -19,7 +18,7 @@ pub use records::{
 };
 pub use registry::Registry;
 
-use crate::Millis;
+use crate::values::Millis;
 
 /// The attribute in which a storage node lists further names, separated by spaces.
 pub const NAMES_ATTRIBUTE: &str = "names";

@@ -1,6 +1,6 @@
 //! The names of callers and of keys.
 
-use crate::{NodeId, ServerId, UserName};
+use crate::values::{NodeId, ServerId, UserName};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -1,7 +1,7 @@
 //! Why a caller is refused, and what an admin should look at.
 
 use super::AccessRole;
-use crate::{Millis, NodeName, ServiceName, Timestamp};
+use crate::values::{Millis, NodeName, ServiceName, Timestamp};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! The records of identities, invites and CAs.
 
 use super::{DAY, Fingerprint, Principal};
-use crate::{Millis, Revision, ServiceName, Timestamp, UserName};
+use crate::values::{Millis, Revision, ServiceName, Timestamp, UserName};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, sync::Arc};

@@ -3,7 +3,7 @@
 use super::ItemId;
 use super::counts::Danger;
 use super::planned::{Limits, Transfer};
-use crate::{Moment, NodeId};
+use crate::values::{Moment, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A transfer that is running, or that failed and waits for its retry.

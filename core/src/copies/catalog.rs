@@ -7,7 +7,8 @@ use super::names::Names;
 use super::row::{Cell, Row, Slab};
 use super::storage_nodes::{StorageNodeState, StorageNodes};
 use super::{CopiesRefusal, CopyState, Counted, ItemId, ItemName, Obstacles};
-use crate::{CopiesPolicy, NodeId, Zone};
+use crate::records::CopiesPolicy;
+use crate::values::{NodeId, Zone};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The items of one service of the kind `copies`, and their copies.

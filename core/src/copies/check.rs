@@ -3,7 +3,7 @@
 use super::counts::Counts;
 use super::item::COPIES_MAX;
 use super::{Catalog, ItemId, Stage};
-use crate::violation::Violation;
+use crate::values::Violation;
 use std::collections::{BTreeMap, BTreeSet};
 
 struct Found(Vec<Violation>);
@@ -146,7 +146,8 @@ pub fn check_step(before: &Catalog, after: &Catalog, lossy: bool) -> Vec<Violati
 mod tests {
     use super::super::{Checksum, CopyState, ItemName, Reported, TooFew};
     use super::*;
-    use crate::{CopiesPolicy, NodeId};
+    use crate::records::CopiesPolicy;
+    use crate::values::NodeId;
 
     fn catalog() -> Catalog {
         let mut catalog = Catalog::new(CopiesPolicy::default());

@@ -4,7 +4,7 @@
 //! Every command is conditional, so a retry is safe. None carries a request id.
 
 use super::{Checked, ItemName, Reported};
-use crate::{Member, NodeId};
+use crate::values::{Member, NodeId};
 use minicbor::{Decode, Encode};
 
 /// An item to create.
@@ -106,7 +106,7 @@ pub enum CopiesCommand {
 
 impl CopiesCommand {
     /// Whether the command changes items. Such a command cannot be rolled back, so a
-    /// [`Command::Batch`](crate::Command::Batch) cannot contain it.
+    /// [`Command::Batch`](crate::state::Command::Batch) cannot contain it.
     #[must_use]
     pub fn changes_items(&self) -> bool {
         match self {

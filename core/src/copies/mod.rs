@@ -52,6 +52,7 @@ mod command;
 mod counts;
 mod item;
 mod names;
+mod orders;
 pub mod placement;
 mod planned;
 mod query;
@@ -74,6 +75,9 @@ pub use counts::Danger;
 pub use item::{
     CHECKSUM_BYTES_MAX, COPIES_MAX, Checksum, CopyState, ITEM_NAME_BYTES_MAX,
     ITEMS_PER_REQUEST_MAX, ItemId, ItemName, Stage, WANTED_MAX,
+};
+pub use orders::{
+    CopyOrder, OrderKind, OrderProgress, OrderReport, Source, StorageNodeStatus, StoredCopy,
 };
 pub use query::{Item, Located, Reader};
 pub use records::{Floor, ItemRecord, Rebalance, StorageNodeRecord};

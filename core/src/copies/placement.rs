@@ -15,7 +15,7 @@
 //! distinct zones while there are enough of them. Then a node that joins or leaves changes at most
 //! one copy of an item: the choice is the greedy basis of a partition matroid.
 
-use crate::{NodeId, Zone};
+use crate::values::{NodeId, Zone};
 use std::collections::BTreeMap;
 
 /// The number of intervals in the logarithm table, which covers the range from 1 to 2.

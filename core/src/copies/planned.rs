@@ -1,7 +1,7 @@
 //! What a repair plan is made from, and what it contains.
 
 use super::{Checksum, ItemId};
-use crate::{Millis, Moment, NodeId};
+use crate::values::{Millis, Moment, NodeId};
 
 /// What the leader knows about a node, in addition to the catalog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

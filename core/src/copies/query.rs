@@ -8,7 +8,7 @@ use super::{
     Catalog, Checksum, CopiesRefusal, CopyState, Counted, ItemId, ItemName, Stage,
     StorageNodeState, placement,
 };
-use crate::{NodeId, Zone};
+use crate::values::{NodeId, Zone};
 use minicbor::{Decode, Encode};
 use std::collections::BTreeMap;
 

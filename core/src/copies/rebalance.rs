@@ -6,7 +6,7 @@
 
 use super::repair::{Assign, NodeCondition, Planner};
 use super::{Catalog, ItemId, placement};
-use crate::NodeId;
+use crate::values::NodeId;
 use std::collections::BTreeMap;
 
 /// Moves of copies, and where to continue.

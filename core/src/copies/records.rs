@@ -2,7 +2,7 @@
 //! for facts that its node's record lacks.
 
 use super::Item;
-use crate::{NodeId, Revision, ServiceName};
+use crate::values::{NodeId, Revision, ServiceName};
 use minicbor::{Decode, Encode};
 
 /// An item of a service.

@@ -1,7 +1,7 @@
 //! Why a request about copies was refused, with the values that disagree.
 
 use super::ItemName;
-use crate::{NodeId, wording::Unknown};
+use crate::values::{NodeId, Unknown};
 use serde::{Deserialize, Serialize};
 
 /// Items that block a drain or a removal.

@@ -7,7 +7,7 @@ use super::counts::Danger;
 use super::placement::{self, Chooser};
 use super::row::{Cell, Row};
 use super::{Catalog, CopyState, ItemId};
-use crate::{Moment, NodeId};
+use crate::values::{Moment, NodeId};
 use std::collections::BTreeMap;
 
 pub use super::planned::{Assign, Limits, NodeCondition, RepairPlan, Transfer, Waiting};

@@ -3,7 +3,7 @@
 use super::row::{Cell, STORAGE_NODES_MAX};
 use super::slots::SlotSet;
 use super::{CopiesRefusal, CopyState, Counted};
-use crate::{NodeId, Zone};
+use crate::values::{NodeId, Zone};
 use std::collections::BTreeMap;
 
 /// A node as a storage node.

@@ -6,7 +6,7 @@ use super::item::ITEMS_PER_REQUEST_MAX;
 use super::placement::{Chooser, key_of};
 use super::row::{Cell, Row};
 use super::{Catalog, Checksum, CopiesRefusal, CopyState, Counted, ItemId, ItemName, Stage};
-use crate::NodeId;
+use crate::values::NodeId;
 use minicbor::{Decode, Encode};
 use std::collections::BTreeSet;
 

@@ -1,10 +1,12 @@
 //! Counts which log the agents follow, and decides from that whether a server may take over, go on,
 //! or must stop.
 
-use super::signature::Signature;
-use super::{Allegiance, LeaderContact, RecoveryStage};
+use super::{Allegiance, LeaderContact};
 use crate::access::Principal;
-use crate::{Health, HighWaterMark, MembershipRecord, Millis, Moment, NodeId, ServiceName, State};
+use crate::records::{Health, MembershipRecord, RecoveryStage, Signature};
+use crate::recovery::HighWaterMark;
+use crate::state::State;
+use crate::values::{Millis, Moment, NodeId, ServiceName};
 use std::collections::BTreeMap;
 
 /// An agent still reports its leader for a moment after that leader has died. A report that lasts
@@ -312,7 +314,7 @@ impl State {
     /// The address at which a node's agent takes pledge requests and the calls of servers, by its
     /// latest report.
     #[must_use]
-    pub fn agent_address(&self, node: NodeId) -> Option<&crate::Endpoint> {
+    pub fn agent_address(&self, node: NodeId) -> Option<&crate::values::Endpoint> {
         let mut instances = self
             .services_on(node)
             .filter_map(|service| self.instance(service, node));

@@ -5,7 +5,7 @@ use super::{
     key, revoke, who,
 };
 use crate::fixture::{add_instance, add_service, member, node_name, service};
-use tenure_core::{HistoryEvent, Policy, PrimaryPolicy, Subject};
+use tenure_core::records::{HistoryEvent, Policy, PrimaryPolicy, Subject};
 
 fn with_pods() -> Secure {
     let mut world = Secure::new();

@@ -9,10 +9,11 @@ use tenure_core::access::{
     AccessCommand as Access, AccessProblem, AccessRole, CAS_MAX, Ca, DAY, Denied, Fingerprint,
     JoinTokenRecord, KeyEntry, Principal, Rights,
 };
-use tenure_core::{
-    Command, Created, Detail, Done, Envelope, Millis, Problem, Reject, RejectCode, RequestId,
-    ServerId, Timestamp, invariants,
+use tenure_core::health::Problem;
+use tenure_core::state::{
+    Command, Created, Detail, Done, Envelope, Reject, RejectCode, RequestId, invariants,
 };
+use tenure_core::values::{Millis, ServerId, Timestamp};
 
 const NOW: Timestamp = Timestamp(1_000);
 const ROOT: &str = "server/1";

@@ -3,7 +3,8 @@
 use super::{Secure, invite, key, redeem, who};
 use crate::fixture::join;
 use tenure_core::access::{AccessCommand as Access, AccessRole, JoinTokenRecord};
-use tenure_core::{Command, Incarnation, NodeId, RejectCode};
+use tenure_core::state::{Command, RejectCode};
+use tenure_core::values::{Incarnation, NodeId};
 
 /// The node `a` has key 1, and is a primary. The join token 2 lets a machine take it over.
 fn invited(level: u32) -> Secure {

@@ -5,10 +5,10 @@
 use super::*;
 use crate::fixture::*;
 use tenure_core::copies::{CopiesCommand as Copies, RebalanceStep};
-use tenure_core::{
-    Account, Cause, ClientId, Completeness, Epoch, FenceProof, Lifecycle, NodeId, PinKind, Rejoin,
-    Returned, Revision, Scope,
+use tenure_core::records::{
+    Account, Cause, Completeness, FenceProof, Lifecycle, PinKind, Rejoin, Returned, Scope,
 };
+use tenure_core::values::{ClientId, Epoch, NodeId, Revision};
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/access/commands.txt");
 const LEGEND: &str = "\
@@ -24,7 +24,7 @@ fn none<T: Default>() -> T {
 fn commands() -> Vec<Command> {
     let (git, expected, epoch) = (|| service("git"), Revision(1), Epoch(1));
     let (cause, fence, completeness) = (Cause::First, FenceProof::Nobody, Completeness::First);
-    let account = Account { cause, fence, completeness, evidence: none(), considered: none(), timeline: none(), old_primary: tenure_core::Position::Unknown };
+    let account = Account { cause, fence, completeness, evidence: none(), considered: none(), timeline: none(), old_primary: tenure_core::values::Position::Unknown };
     let to = member(1, 1);
     vec![
         Command::OpenClient,
@@ -71,7 +71,7 @@ fn commands() -> Vec<Command> {
         Command::ShareTables { expected, tables: none() },
         Command::DismissNode { member: to },
         Command::NoteBackup { at: none() },
-        Command::BeginEra { succeeds: none(), above: none(), primaries: tenure_core::recovery::PrimariesKnownTo::Log },
+        Command::BeginEra { succeeds: none(), above: none(), primaries: tenure_core::records::PrimariesKnownTo::Log },
         Command::Adopt { service: git(), expected, membership_record: none() },
         Command::ReturnNode { member: to, name: "a".parse().expect("a name") },
         Command::Batch(Vec::new()),
@@ -195,7 +195,7 @@ fn every_command_from_every_identity() {
 #[test]
 fn every_command_with_a_rule_has_a_row() {
     let names: Vec<String> = all().into_iter().map(|(name, _)| name).collect();
-    let words = include_str!("../../src/rules.rs").split([' ', '(', '\n']);
+    let words = include_str!("../../src/state/authorization.rs").split([' ', '(', '\n']);
     for (kind, name) in words.filter_map(|word| word.split_once("Command::")) {
         let name = format!("{kind}.{name}");
         let name = name.trim_start_matches('.');

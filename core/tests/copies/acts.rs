@@ -3,9 +3,9 @@
 use super::walk::{Counts, NODES_MIN, World};
 use super::{REFUSE, sum, zone};
 use std::collections::BTreeSet;
-use tenure_core::NodeId;
 use tenure_core::copies::repair::{Assign, RepairPlan, plan};
 use tenure_core::copies::{Checked, CopiesRefusal, CopyState, ItemId, ItemName, Reported};
+use tenure_core::values::NodeId;
 
 impl World {
     pub(super) fn write(&mut self, counts: &mut Counts) {

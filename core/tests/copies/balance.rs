@@ -3,7 +3,7 @@
 use super::{number, zone};
 use std::collections::BTreeMap;
 use tenure_core::copies::placement::{Chooser, key_of};
-use tenure_core::{NodeId, Zone};
+use tenure_core::values::{NodeId, Zone};
 
 const COPIES: u64 = 3;
 

@@ -3,9 +3,9 @@
 use super::repairs::{Views, fill, later, lost_since, unlimited};
 use super::{catalog, name, put, wrote};
 use std::collections::BTreeSet;
-use tenure_core::NodeId;
 use tenure_core::copies::repair::{Limits, plan};
 use tenure_core::copies::{Attempts, rebalance};
+use tenure_core::values::NodeId;
 
 #[test]
 fn a_replacement_goes_to_a_zone_without_a_copy() {

@@ -7,7 +7,7 @@ use std::time::Instant;
 use tenure_core::copies::placement::key_of;
 use tenure_core::copies::repair::{Limits, NodeCondition, plan};
 use tenure_core::copies::{Attempts, Catalog, ItemName, Reader, Reported, check, rebalance};
-use tenure_core::{Moment, NodeId};
+use tenure_core::values::{Moment, NodeId};
 
 const BATCH: usize = 1_000;
 

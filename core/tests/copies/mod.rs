@@ -24,9 +24,9 @@ mod walk;
 mod words;
 mod writes;
 
-use tenure_core::copies::{Catalog, Checksum, Reported};
-use tenure_core::copies::{ItemName, TooFew};
-use tenure_core::{CopiesPolicy, NodeId, Zone};
+use tenure_core::copies::{Catalog, Checksum, ItemName, Reported, TooFew};
+use tenure_core::records::CopiesPolicy;
+use tenure_core::values::{NodeId, Zone};
 
 const REFUSE: TooFew = TooFew::Refuse { name: 3 };
 

@@ -4,7 +4,7 @@ use super::{REFUSE, catalog, name, nodes, put, sum, zone};
 use std::collections::BTreeMap;
 use tenure_core::copies::repair::{Limits, NodeCondition, RepairPlan, plan};
 use tenure_core::copies::{Attempts, Catalog, CopyState, Reported, TooFew, check, rebalance};
-use tenure_core::{Millis, Moment, NodeId};
+use tenure_core::values::{Millis, Moment, NodeId};
 
 pub(super) type Views = BTreeMap<NodeId, NodeCondition>;
 

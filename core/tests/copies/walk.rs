@@ -7,7 +7,7 @@ use tenure_core::copies::repair::{Limits, NodeCondition, Transfer};
 use tenure_core::copies::{
     Attempts, Catalog, CopyState, ItemName, Stage, check, check_step, rebalance,
 };
-use tenure_core::{Millis, Moment, NodeId};
+use tenure_core::values::{Millis, Moment, NodeId};
 use tenure_world::Dice;
 
 const ITEMS: u64 = 24;

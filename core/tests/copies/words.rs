@@ -1,7 +1,7 @@
 //! Each refusal names its subject, and the values that disagree.
 
-use tenure_core::NodeId;
 use tenure_core::copies::{CopiesRefusal, CopyState, Counted, ItemName, NameFault, Obstacles};
+use tenure_core::values::NodeId;
 
 fn item() -> ItemName {
     ItemName::new("network/42").unwrap()

@@ -6,7 +6,8 @@ use tenure_core::copies::{
     Catalog, Checked, Checksum, CopiesRefusal, CopyState, Counted, ITEMS_PER_REQUEST_MAX, ItemName,
     Reader, Reported, TooFew, check,
 };
-use tenure_core::{CopiesPolicy, NodeId};
+use tenure_core::records::CopiesPolicy;
+use tenure_core::values::NodeId;
 
 fn report(catalog: &mut Catalog, one: Reported) -> Result<(u8, u8), CopiesRefusal> {
     let mut answers = catalog.report(&[one]).unwrap();

@@ -11,7 +11,8 @@ use std::{
     hash::{DefaultHasher, Hash, Hasher},
     panic::{AssertUnwindSafe, catch_unwind},
 };
-use tenure_core::{Completeness, ControlLoss, Millis, Mode, PrimaryPolicy};
+use tenure_core::records::{Completeness, ControlLoss, Mode, PrimaryPolicy};
+use tenure_core::values::Millis;
 use tenure_world::{
     faults::{at_once, keep_quiet, number, words},
     store::Process,

@@ -10,14 +10,14 @@ mod runbook;
 use serde::{Serialize, de::DeserializeOwned};
 use std::fmt::{Debug, Display};
 use tenure_core::access::{AccessProblem, Denied};
-use tenure_core::decision::{
-    Activity, Blocker, Evidence, Fact, NodeProblem, Obstacle, PassedOver, PlanBlocker, PlanStep,
-    ProofGap,
+use tenure_core::copies::CopiesRefusal;
+use tenure_core::failover::decision::{
+    Activity, Blocker, Fact, NodeProblem, Obstacle, PlanBlocker, PlanStep, ProofGap,
 };
-use tenure_core::{
-    Detail, HistoryEvent, NodeName, PolicyError, Problem, Reject, RunbookCode, ServerId,
-    ServiceName, Severity, Subject, copies::CopiesRefusal,
-};
+use tenure_core::health::{Problem, RunbookCode, Severity};
+use tenure_core::records::{Evidence, HistoryEvent, PassedOver, PolicyError, Subject};
+use tenure_core::state::{Detail, Reject};
+use tenure_core::values::{NodeName, ServerId, ServiceName};
 
 fn sentence<T: Display>(reason: &T) -> String {
     format!("{reason}\n")

@@ -4,7 +4,7 @@ use super::has_example;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use tenure_core::RunbookCode;
+use tenure_core::health::RunbookCode;
 
 /// The codes of each page, by the page's name.
 type Pages = BTreeMap<String, BTreeSet<String>>;

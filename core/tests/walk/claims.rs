@@ -1,9 +1,8 @@
 //! The rules for single entries, restated independently of `apply`.
 
-use tenure_core::{
-    Account, Applied, Command, Completeness, Envelope, Epoch, FenceProof, Ground, Member, Mode,
-    NodeId, Outcome, Policy, ServiceName, State,
-};
+use tenure_core::records::{Account, Completeness, FenceProof, Ground, Mode, Policy};
+use tenure_core::state::{Applied, Command, Envelope, Outcome, State};
+use tenure_core::values::{Epoch, Member, NodeId, ServiceName};
 
 /// Checks the promises about single commands. State invariants cannot express them, because a batch
 /// may do several things at once.

@@ -7,7 +7,8 @@ use tenure_core::copies::{
     Checked, Checksum, CopiesCommand, Item, ItemName, OneCopy, Placing, RebalanceStep, Removing,
     Reported, Stage,
 };
-use tenure_core::{Command, NodeId, ServiceName};
+use tenure_core::state::Command;
+use tenure_core::values::{NodeId, ServiceName};
 use tenure_world::Dice;
 
 const ITEMS: u64 = 6;

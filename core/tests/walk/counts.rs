@@ -1,7 +1,9 @@
 //! Counts the events of a walk. An event that never occurred was not tested.
 
 use std::collections::BTreeMap;
-use tenure_core::{Applied, Command, Key, Lifecycle, NodeId, Outcome, RejectCode, Scope, State};
+use tenure_core::records::{Lifecycle, Scope};
+use tenure_core::state::{Applied, Command, Key, Outcome, RejectCode, State};
+use tenure_core::values::NodeId;
 
 const MUST_HAPPEN: [&str; 20] = [
     "a change of primary",
@@ -114,7 +116,7 @@ impl Counts {
         let moved = was.primary.is_some() && now.primary.is_some() && was.primary != now.primary;
         self.add_if(moved, "a change of primary");
         self.add_if(now.loss > was.loss, "a loss");
-        let node = |primary: Option<tenure_core::Member>| primary.map(|p| p.node);
+        let node = |primary: Option<tenure_core::values::Member>| primary.map(|p| p.node);
         let reborn = moved && node(was.primary) == node(now.primary);
         self.add_if(reborn, "a primary in a new incarnation");
         let removed = |id: &NodeId| after.instance(name, *id).is_none();

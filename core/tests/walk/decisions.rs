@@ -6,12 +6,12 @@ use crate::{
     promotions::{at, considered},
 };
 use std::collections::BTreeSet;
-use tenure_core::decision::Evidence;
-use tenure_core::{
-    Account, Automation, Cause, Command, Completeness, Epoch, FenceProof, Incarnation, Key, Member,
-    Membership, Millis, NodeId, Phase, Policy, Rejoin, Returned, Scope, ServiceName, Timeline,
-    Timestamp,
+use tenure_core::records::{
+    Account, Automation, Cause, Completeness, Evidence, FenceProof, Membership, Phase, Policy,
+    Rejoin, Returned, Scope, Timeline,
 };
+use tenure_core::state::{Command, Key};
+use tenure_core::values::{Epoch, Incarnation, Member, Millis, NodeId, ServiceName, Timestamp};
 
 impl Generator<'_> {
     pub fn decision(&mut self) -> Command {

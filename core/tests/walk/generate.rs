@@ -2,10 +2,14 @@
 
 use crate::fixture::*;
 use std::collections::BTreeSet;
-use tenure_core::{
-    ClientId, Command, CopiesPolicy, Endpoint, Epoch, Health, Incarnation, InstanceRole, Key,
-    Lifecycle, Mode, NodeId, NodeRef, PeersPolicy, PinKind, Policy, PrimaryPolicy, Record, Report,
-    Revision, ServerId, ServiceKind, ServiceName, State, Timestamp, limits,
+use tenure_core::records::{
+    CopiesPolicy, Health, InstanceRole, Lifecycle, Mode, NodeRef, PeersPolicy, PinKind, Policy,
+    PrimaryPolicy, Report, ServiceKind,
+};
+use tenure_core::state::{Command, Key, Record, State};
+use tenure_core::values::{
+    ClientId, Endpoint, Epoch, Incarnation, NodeId, Revision, ServerId, ServiceName, Timestamp,
+    limits,
 };
 use tenure_world::Dice;
 
@@ -217,7 +221,7 @@ impl Generator<'_> {
                 Policy::Primary(PrimaryPolicy {
                     mode: self.dice.pick(modes).expect("not empty"),
                     best_survivor: self.dice.percent(80),
-                    lease_ms: tenure_core::Millis(500 * self.dice.below(3)),
+                    lease_ms: tenure_core::values::Millis(500 * self.dice.below(3)),
                     replicas: 1,
                     ..PrimaryPolicy::default()
                 })

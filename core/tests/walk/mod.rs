@@ -14,10 +14,11 @@ use crate::fixture::*;
 use counts::Counts;
 use generate::Generator;
 use std::collections::BTreeMap;
-use tenure_core::{
-    Applied, ClientId, Command, Key, Outcome, Record, RejectCode, RequestId, State, invariants,
-    limits::CLIENT_WINDOW_MAX, topology,
+use tenure_core::state::{
+    Applied, Command, Key, Outcome, Record, RejectCode, RequestId, State, invariants, topology,
 };
+use tenure_core::values::ClientId;
+use tenure_core::values::limits::CLIENT_WINDOW_MAX;
 use tenure_world::Dice;
 
 /// The number of entries per seed. The state remembers removed nodes, so a longer walk would only
@@ -76,7 +77,7 @@ impl Walk {
             names::check(&self.state, &applied, &label);
         }
         // A state that was restored may list its hidden keys in another order.
-        let sorted = |mut applied: tenure_core::Applied| {
+        let sorted = |mut applied: tenure_core::state::Applied| {
             applied.hidden.sort();
             applied
         };

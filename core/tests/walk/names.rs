@@ -2,7 +2,8 @@
 //! place of the name.
 
 use std::fmt::{Debug, Display};
-use tenure_core::{Applied, Detail, NodeId, Outcome, State};
+use tenure_core::state::{Applied, Detail, Outcome, State};
+use tenure_core::values::NodeId;
 
 /// Checks the reject or the history entry that a log entry has just caused.
 pub fn check(state: &State, applied: &Applied, label: &str) {

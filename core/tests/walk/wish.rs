@@ -1,10 +1,9 @@
 //! Random topologies.
 
 use crate::fixture::*;
-use tenure_core::{
-    Attributes, NodeName, Policy, ServiceKind, ServiceName, Topology, TopologyInstance,
-    TopologyNode, TopologyService,
-};
+use tenure_core::records::{Policy, ServiceKind};
+use tenure_core::state::topology::{Topology, TopologyInstance, TopologyNode, TopologyService};
+use tenure_core::values::{Attributes, NodeName, ServiceName};
 use tenure_world::Dice;
 
 pub fn topology(dice: &mut Dice) -> Topology {

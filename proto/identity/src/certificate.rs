@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tenure_core::access::{CAS_MAX, Fingerprint, Principal};
-use tenure_core::{NodeName, Revision};
+use tenure_core::values::{NodeName, Revision};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 

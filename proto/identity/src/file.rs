@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tenure_host::secret;
 use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject};
 

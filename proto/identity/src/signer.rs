@@ -8,8 +8,8 @@ use rcgen::{
     ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer, KeyUsagePurpose, NameConstraints,
     SanType, date_time_ymd,
 };
-use tenure_core::Revision;
 use tenure_core::access::{Ca, Fingerprint, Principal};
+use tenure_core::values::Revision;
 
 use super::pem::pem_block;
 use super::succession::{SUCCESSIONS_MAX, Succession};

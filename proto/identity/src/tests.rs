@@ -1,6 +1,6 @@
 use proptest::prelude::*;
 use tenure_core::access::{AccessRole, CAS_MAX, Principal};
-use tenure_core::{Endpoint, NodeId, Revision};
+use tenure_core::values::{Endpoint, NodeId, Revision};
 use tenure_garble::{frugally, garbled, garbled_text};
 
 use super::*;

@@ -4,7 +4,7 @@ use std::io;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use tenure_core::access::{AccessRole, Fingerprint};
-use tenure_core::{Endpoint, NodeName};
+use tenure_core::values::{Endpoint, NodeName};
 
 use super::{fingerprint, invalid};
 
@@ -65,7 +65,7 @@ impl JoinToken {
     /// The join token as one line of text, for `tenure join`.
     #[must_use]
     pub fn text(&self) -> String {
-        let mut servers = tenure_core::wording::join(&self.servers, ",");
+        let mut servers = tenure_core::values::grammar::join(&self.servers, ",");
         servers.extend(self.successor_of.iter().map(|node| format!("/{node}")));
         let kind = [self.role as u8, self.named.into()];
         let mut bytes = [&kind[..], &self.secret, &self.pin, servers.as_bytes()].concat();

@@ -3,10 +3,9 @@
 use super::{field, node::node_id};
 use crate::{ParseError, v1};
 use std::collections::{BTreeMap, BTreeSet};
-use tenure_core::{
-    Assignment, DataId, DataIdentity, Epoch, LeaseLimit, Loss, MembershipRecord, Millis, NodeId,
-    Pin, PinKind, Revision, Timestamp, limits::IN_SYNC_MAX,
-};
+use tenure_core::records::{Assignment, DataIdentity, LeaseLimit, MembershipRecord, Pin, PinKind};
+use tenure_core::values::limits::IN_SYNC_MAX;
+use tenure_core::values::{DataId, Epoch, Loss, Millis, NodeId, Revision, Timestamp};
 
 /// The nodes of an in-sync set, or of another set of a service's members.
 pub(super) fn nodes(field: &str, nodes: Vec<u64>) -> Result<BTreeSet<NodeId>, ParseError> {
@@ -71,15 +70,15 @@ impl TryFrom<v1::Assignment> for Assignment {
             lease_limit: wire.lease_limit.map(lease_limit).unwrap_or_default(),
             identities: identities(wire.identities, identity)?,
             acks: wire.acks,
-            bounds: tenure_core::DataBounds::default(),
+            bounds: tenure_core::records::DataBounds::default(),
         })
     }
 }
 
 fn names(
     wire: BTreeMap<u64, String>,
-) -> Result<BTreeMap<NodeId, tenure_core::NodeName>, ParseError> {
-    field::bounded("names", wire.len(), tenure_core::limits::NODES_MAX)?;
+) -> Result<BTreeMap<NodeId, tenure_core::values::NodeName>, ParseError> {
+    field::bounded("names", wire.len(), tenure_core::values::limits::NODES_MAX)?;
     let parse = |(node, name): (u64, String)| Ok((NodeId(node), field::node_name("names", &name)?));
     wire.into_iter().map(parse).collect()
 }

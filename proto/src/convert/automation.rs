@@ -6,7 +6,8 @@ use super::{
     node::node_id,
 };
 use crate::{ParseError, v1, v1::scope::Kind};
-use tenure_core::{Automation, ControlLoss, Millis, Pause, PauseKind, Revision, Scope};
+use tenure_core::records::{Automation, ControlLoss, Pause, PauseKind, Scope};
+use tenure_core::values::{Millis, Revision};
 
 pub(super) fn control_loss(field: &str, number: i32) -> Result<ControlLoss, ParseError> {
     match field::known(field, number)? {

@@ -2,9 +2,8 @@
 
 use super::field;
 use crate::{ParseError, v1};
-use tenure_core::{
-    HistoryEntry, Revision, ServerId, ServerRecord, ServerStatus, Settings, Timestamp,
-};
+use tenure_core::records::{HistoryEntry, ServerRecord, ServerStatus, Settings};
+use tenure_core::values::{Revision, ServerId, Timestamp};
 
 fn status(field: &str, number: i32) -> Result<ServerStatus, ParseError> {
     match field::known(field, number)? {

@@ -8,11 +8,10 @@ use super::{
     service::wanted_policy,
 };
 use crate::{ParseError, v1, v1::command::Kind};
-use tenure_core::recovery::{ASSURED_MAX, Assurances, PrimariesKnownTo};
-use tenure_core::{
-    ClientId, Command, Epoch, Era, Incarnation, Revision,
-    limits::{BATCH_COMMANDS_MAX, WEIGHT_MAX},
-};
+use tenure_core::records::{ASSURED_MAX, Assurances, PrimariesKnownTo};
+use tenure_core::state::Command;
+use tenure_core::values::limits::{BATCH_COMMANDS_MAX, WEIGHT_MAX};
+use tenure_core::values::{ClientId, Epoch, Era, Incarnation, Revision};
 
 type Parsed = Result<Command, ParseError>;
 

@@ -6,11 +6,13 @@ use super::{
 };
 use crate::{NotOnWire, v1, v1::command::Kind};
 use std::collections::{BTreeMap, BTreeSet};
-use tenure_core::recovery::{Assurances, PrimariesKnownTo};
-use tenure_core::{
-    Attributes, Automation, ClientId, Command, Endpoint, Epoch, Era, Incarnation, Lifecycle,
-    Member, NodeId, NodeName, NodeRef, Note, PinKind, Policy, Report, Revision, Scope, ServiceName,
-    Zone,
+use tenure_core::records::{
+    Assurances, Automation, Lifecycle, NodeRef, PinKind, Policy, PrimariesKnownTo, Report, Scope,
+};
+use tenure_core::state::Command;
+use tenure_core::values::{
+    Attributes, ClientId, Endpoint, Epoch, Era, Incarnation, Member, NodeId, NodeName, Note,
+    Revision, ServiceName, Zone,
 };
 
 impl TryFrom<&Command> for v1::Command {

@@ -1,6 +1,6 @@
 //! Credentials files from the certificates that a server sends.
 
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tenure_identity::{CredentialsFile, PrivateKey};
 
 use crate::v1;

@@ -5,8 +5,8 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
 };
-use tenure_core::recovery::Signature;
-use tenure_core::{Attributes, Endpoint, HistoryId, NodeName, Note, ServiceName, Zone};
+use tenure_core::records::Signature;
+use tenure_core::values::{Attributes, Endpoint, HistoryId, NodeName, Note, ServiceName, Zone};
 
 /// Parses a required message.
 pub(super) fn message<W, T>(field: &str, value: Option<W>) -> Result<T, ParseError>
@@ -20,7 +20,7 @@ where
 /// Parses a required reason.
 pub(super) fn reason<T>(field: &str, value: Option<v1::Reason>) -> Result<T, ParseError>
 where
-    T: serde::de::DeserializeOwned + From<tenure_core::wording::Unknown>,
+    T: serde::de::DeserializeOwned + From<tenure_core::values::Unknown>,
 {
     let reason = value.map(v1::Reason::read);
     reason.ok_or_else(|| ParseError::new(field, "is missing"))

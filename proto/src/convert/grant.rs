@@ -11,13 +11,12 @@ use super::{
 };
 use crate::{ParseError, v1, v1::directive::primary};
 use std::collections::BTreeMap;
-use tenure_core::{
-    DesiredRole, Directive, Epoch, Grant, HighWaterMark, Incarnation, Member, Millis, NodeId,
-    PledgeRequest, Pledger, ReplicaKind, Revision,
-    limits::{IN_SYNC_MAX, SERVICES_MAX},
-    recovery::Lineage,
-    store::Acks,
-};
+use tenure_core::failover::store::{Acks, ReplicaKind};
+use tenure_core::failover::{DesiredRole, Directive, Grant, PledgeRequest, Pledger};
+use tenure_core::records::Lineage;
+use tenure_core::recovery::HighWaterMark;
+use tenure_core::values::limits::{IN_SYNC_MAX, SERVICES_MAX};
+use tenure_core::values::{Epoch, Incarnation, Member, Millis, NodeId, Revision};
 
 impl TryFrom<v1::Grant> for Grant {
     type Error = ParseError;

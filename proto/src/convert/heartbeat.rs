@@ -3,12 +3,13 @@
 use super::position::{position, position_to_wire};
 use super::{field, node::node_id};
 use crate::{ParseError, v1};
-use tenure_core::{
-    DataId, Epoch, Heartbeat, HighWaterMark, InstanceStatus, Millis, Presence, PrimaryState,
-    RebuildAnswer, Rejoin, Returned, Revision, SelfTests, Surveyed, Writes,
-    limits::{IN_SYNC_MAX, SERVICES_MAX},
-    recovery::{Allegiance, LeaderContact, Lineage},
+use tenure_core::failover::{
+    Heartbeat, InstanceStatus, Presence, PrimaryState, RebuildAnswer, SelfTests, Surveyed, Writes,
 };
+use tenure_core::records::{Lineage, Rejoin, Returned};
+use tenure_core::recovery::{Allegiance, HighWaterMark, LeaderContact};
+use tenure_core::values::limits::{IN_SYNC_MAX, SERVICES_MAX};
+use tenure_core::values::{DataId, Epoch, Millis, Revision};
 
 impl TryFrom<v1::Heartbeat> for Heartbeat {
     type Error = ParseError;
@@ -71,8 +72,10 @@ impl From<v1::CallResponse> for Allegiance {
     }
 }
 
-impl From<(tenure_core::NodeId, Allegiance)> for v1::CallResponse {
-    fn from((node, Allegiance { mark, contact }): (tenure_core::NodeId, Allegiance)) -> Self {
+impl From<(tenure_core::values::NodeId, Allegiance)> for v1::CallResponse {
+    fn from(
+        (node, Allegiance { mark, contact }): (tenure_core::values::NodeId, Allegiance),
+    ) -> Self {
         Self {
             node: node.0,
             has_leader: has_leader(contact),

@@ -3,7 +3,8 @@
 use super::position::{position, position_to_wire};
 use super::{field, node::node_id};
 use crate::{ParseError, v1};
-use tenure_core::{Epoch, Health, Incarnation, Instance, InstanceRole, Report, Revision};
+use tenure_core::records::{Health, Instance, InstanceRole, Report};
+use tenure_core::values::{Epoch, Incarnation, Revision};
 
 fn health(field: &str, number: i32) -> Result<Health, ParseError> {
     Ok(match field::known(field, number)? {

@@ -5,10 +5,11 @@ use crate::{
     ParseError,
     v1::{self, instance_facts as wire},
 };
-use tenure_core::{
-    AckControl, AgentFacts, BarrierKind, CopyNeed, Epoch, InstanceFacts, MemoryLimit, Millis, Note,
-    OptOut, ProgramLease, TestWrite, Unfit, Unmanaged,
+use tenure_core::records::{
+    AckControl, AgentFacts, BarrierKind, CopyNeed, InstanceFacts, MemoryLimit, OptOut,
+    ProgramLease, TestWrite, Unfit, Unmanaged,
 };
+use tenure_core::values::{Epoch, Millis, Note};
 
 fn note(name: &str, text: Option<String>) -> Result<Option<Note>, ParseError> {
     text.map(|text| field::note(name, &text)).transpose()

@@ -2,7 +2,8 @@
 
 use super::field;
 use crate::{ParseError, v1};
-use tenure_core::{Incarnation, Lifecycle, Member, NodeId, NodeRecord, NodeRef, Revision};
+use tenure_core::records::{Lifecycle, NodeRecord, NodeRef};
+use tenure_core::values::{Incarnation, Member, NodeId, Revision};
 
 impl TryFrom<v1::NodeRef> for NodeRef {
     type Error = ParseError;

@@ -2,11 +2,10 @@
 
 use super::{field, node::node_id};
 use crate::{ParseError, v1};
-use tenure_core::{
-    Millis, NodeId,
-    controller::{Blocker, BlockerKind, Explanation, Forecast, Hearing, OperatorRequest},
-    decision::Fact,
-};
+use tenure_core::failover::controller::{Hearing, OperatorRequest};
+use tenure_core::failover::decision::{Blocker, BlockerKind, Fact};
+use tenure_core::health::{Explanation, Forecast};
+use tenure_core::values::{Millis, NodeId};
 
 /// Most facts in one answer.
 const FACTS_MAX: usize = 10_000;

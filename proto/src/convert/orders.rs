@@ -2,11 +2,11 @@
 
 use super::{field, node::node_id};
 use crate::{ParseError, copies::checksum_to_wire, v1};
-use tenure_core::{
-    CopyOrder, OrderKind, OrderProgress, OrderReport, Source, StorageNodeStatus, StoredCopy,
-    copies::{Checksum, ItemName},
-    limits::{ORDER_REPORTS_MAX, ORDER_WHY_BYTES_MAX, ORDERS_PER_GRANT_MAX},
+use tenure_core::copies::{
+    Checksum, CopyOrder, ItemName, OrderKind, OrderProgress, OrderReport, Source,
+    StorageNodeStatus, StoredCopy,
 };
+use tenure_core::values::limits::{ORDER_REPORTS_MAX, ORDER_WHY_BYTES_MAX, ORDERS_PER_GRANT_MAX};
 
 /// The name of an item.
 pub(super) fn item(field: &str, value: &str) -> Result<ItemName, ParseError> {

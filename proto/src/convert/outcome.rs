@@ -1,9 +1,8 @@
 //! Converts request ids and outcomes.
 
 use crate::{ParseError, v1, v1::execute_response::Created as WireCreated};
-use tenure_core::{
-    ClientId, Created, Done, Epoch, NodeId, Reject, RejectCode, RequestId, Revision,
-};
+use tenure_core::state::{Created, Done, Reject, RejectCode, RequestId};
+use tenure_core::values::{ClientId, Epoch, NodeId, Revision};
 
 impl TryFrom<v1::RequestId> for RequestId {
     type Error = ParseError;

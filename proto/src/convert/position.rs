@@ -2,7 +2,8 @@
 
 use super::field;
 use crate::{ParseError, v1};
-use tenure_core::{Ancestor, Position, limits::ANCESTRY_MAX};
+use tenure_core::values::limits::ANCESTRY_MAX;
+use tenure_core::values::{Ancestor, Position};
 
 pub(super) fn position(name: &str, wire: Option<v1::Position>) -> Result<Position, ParseError> {
     let parsed = wire.map_or(Ok(Position::Unknown), present);

@@ -5,7 +5,7 @@ use crate::v1;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use std::fmt::Display;
-use tenure_core::wording::Unknown;
+use tenure_core::values::Unknown;
 
 impl v1::Reason {
     /// The message for a reason of the core.
@@ -59,7 +59,9 @@ impl v1::Reason {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::{Problem, Reject, RejectCode, Severity, Subject, decision::PassedOver};
+    use tenure_core::health::{Problem, Severity};
+    use tenure_core::records::{PassedOver, Subject};
+    use tenure_core::state::{Reject, RejectCode};
 
     fn message(code: &str, values: &str, sentence: &str) -> v1::Reason {
         v1::Reason {

@@ -9,12 +9,11 @@ use super::{
 use crate::{ParseError, v1};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
-use tenure_core::{
-    Account, Cause, Completeness, Considered, Epoch, FenceProof, Millis, NodeId, Phase, Receipt,
-    Returned, Timeline, Timestamp,
-    limits::{CONSIDERED_MAX, EVIDENCE_MAX, IN_SYNC_MAX},
-    wording::Unknown,
+use tenure_core::records::{
+    Account, Cause, Completeness, Considered, FenceProof, Phase, Receipt, Returned, Timeline,
 };
+use tenure_core::values::limits::{CONSIDERED_MAX, EVIDENCE_MAX, IN_SYNC_MAX};
+use tenure_core::values::{Epoch, Millis, NodeId, Timestamp, Unknown};
 
 /// Parses a reason. A receipt stores the sentence of an unknown reason, so the limits of a note
 /// apply to it.

@@ -3,7 +3,9 @@
 use super::{cluster::server_id, field, node::node_id};
 use crate::{NotOnWire, ParseError, v1};
 use std::sync::Arc;
-use tenure_core::{Event, Key, Record, Revision, Scope, Settings};
+use tenure_core::records::{Scope, Settings};
+use tenure_core::state::{Event, Key, Record};
+use tenure_core::values::Revision;
 
 const REGISTRATION: NotOnWire = NotOnWire("a client's registration");
 /// Watchers get no receipts. Clients read receipts through a separate call.

@@ -3,7 +3,9 @@
 use super::{field, node::node_id};
 use crate::v1::fault::{Kind, OtherInstance};
 use crate::{ParseError, v1};
-use tenure_core::{Fault, FaultKind, InstanceRole, Millis, NodeId, ProxyStatus, ServiceName};
+use tenure_core::failover::{Fault, FaultKind, ProxyStatus};
+use tenure_core::records::InstanceRole;
+use tenure_core::values::{Millis, NodeId, ServiceName};
 
 impl TryFrom<v1::Fault> for Fault {
     type Error = ParseError;
@@ -88,7 +90,7 @@ impl TryFrom<v1::ProxyStatus> for ProxyStatus {
             unreachable: field::list(
                 "unreachable",
                 wire.unreachable,
-                tenure_core::limits::IN_SYNC_MAX,
+                tenure_core::values::limits::IN_SYNC_MAX,
                 |place, address| field::endpoint(place, &address),
             )?,
         })

@@ -2,9 +2,8 @@
 
 use super::field;
 use crate::{ParseError, v1, v1::policy::Kind};
-use tenure_core::{
-    CopiesPolicy, Millis, Mode, PeersPolicy, Policy, PrimaryPolicy, Revision, Service,
-};
+use tenure_core::records::{CopiesPolicy, Mode, PeersPolicy, Policy, PrimaryPolicy, Service};
+use tenure_core::values::{Millis, Revision};
 
 impl TryFrom<v1::Policy> for Policy {
     type Error = ParseError;

@@ -2,7 +2,7 @@
 
 use super::field;
 use crate::{ParseError, v1};
-use tenure_core::{Finding, Severity};
+use tenure_core::health::{Finding, Severity};
 
 impl From<Severity> for v1::Severity {
     fn from(severity: Severity) -> Self {

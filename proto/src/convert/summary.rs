@@ -3,7 +3,7 @@
 use super::field;
 use crate::ParseError;
 use crate::v1::{self, service_summary as wire};
-use tenure_core::summary::{
+use tenure_core::health::summary::{
     Duty, InstanceSummary, Redundancy, RedundancyUnit, ServiceSummary, ServingState, Survival,
 };
 

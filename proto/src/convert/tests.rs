@@ -4,11 +4,18 @@ use crate::{ParseError, v1};
 use prost::Message;
 use sample::{commands, endpoint, labels, name, note, policies, records};
 use std::{fmt::Debug, sync::Arc};
-use tenure_core::{
-    ClientId, Command, Created, Detail, Done, Epoch, Event, Finding, Key, NodeId, NodeName,
-    NodeRef, Policy, PrimaryPolicy, Problem, Record, Reject, RejectCode, Rejoin, Report, RequestId,
-    Returned, Revision, ServerId, ServiceKind, ServiceName, Severity, Subject, Topology,
-    TopologyInstance, TopologyNode, TopologyService, TopologyStep, Zone,
+use tenure_core::health::{Finding, Problem, Severity};
+use tenure_core::records::{
+    NodeRef, Policy, PrimaryPolicy, Rejoin, Report, Returned, ServiceKind, Subject,
+};
+use tenure_core::state::topology::{
+    Topology, TopologyInstance, TopologyNode, TopologyService, TopologyStep,
+};
+use tenure_core::state::{
+    Command, Created, Detail, Done, Event, Key, Record, Reject, RejectCode, RequestId,
+};
+use tenure_core::values::{
+    ClientId, Epoch, NodeId, NodeName, Revision, ServerId, ServiceName, Zone,
 };
 
 mod automation;
@@ -84,8 +91,8 @@ fn every_command_comes_back_as_it_was() {
             Ok(&command)
         );
         let step = TopologyStep {
-            what: tenure_core::decision::PlanStep::RemoveService {
-                service: tenure_core::ServiceName::new("web").unwrap(),
+            what: tenure_core::failover::decision::PlanStep::RemoveService {
+                service: tenure_core::values::ServiceName::new("web").unwrap(),
             },
             command,
         };
@@ -112,7 +119,7 @@ fn commands_between_servers_have_no_api_message() {
         to: sample::member(),
         succeeds: Epoch(1),
         expected: Revision(1),
-        members: tenure_core::Membership::default(),
+        members: tenure_core::records::Membership::default(),
         account: operate::receipts().remove(0).account,
         reason: note("why"),
     };
@@ -120,7 +127,7 @@ fn commands_between_servers_have_no_api_message() {
         service: sample::service(),
         epoch: Epoch(1),
         expected: Revision(1),
-        members: tenure_core::Membership::default(),
+        members: tenure_core::records::Membership::default(),
     };
     let complete = Command::CompleteReceipt {
         service: sample::service(),

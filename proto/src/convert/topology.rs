@@ -3,9 +3,10 @@
 use super::{field, service::wanted_policy};
 use crate::{NotOnWire, ParseError, v1};
 use std::collections::BTreeMap;
-use tenure_core::{
-    NodeName, ServiceName, Topology, TopologyInstance, TopologyNode, TopologyService, TopologyStep,
+use tenure_core::state::topology::{
+    Topology, TopologyInstance, TopologyNode, TopologyService, TopologyStep,
 };
+use tenure_core::values::{NodeName, ServiceName};
 
 impl TryFrom<v1::Topology> for Topology {
     type Error = ParseError;

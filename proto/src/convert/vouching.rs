@@ -1,7 +1,7 @@
 //! Converts what an agent says of an instance to a proxy.
 
 use crate::v1;
-use tenure_core::vouching::{DataEvidence, Discrepancy};
+use tenure_core::failover::vouching::{DataEvidence, Discrepancy};
 
 impl From<v1::DataEvidence> for DataEvidence {
     fn from(wire: v1::DataEvidence) -> Self {

@@ -31,7 +31,7 @@ pub const RELAY_HEADER: &str = "tenure-relay-to";
 impl Channel {
     /// The same connection, whose calls are for the server with this API address.
     #[must_use]
-    pub fn relayed_to(&self, api: &tenure_core::Endpoint) -> Self {
+    pub fn relayed_to(&self, api: &tenure_core::values::Endpoint) -> Self {
         let (inner, relay_to) = (self.inner.clone(), api.as_str().try_into().ok());
         Self { inner, relay_to }
     }

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_core::access::{AccessProblem, Denied};
-use tenure_core::{Finding, ServerId, Subject};
+use tenure_core::health::Finding;
+use tenure_core::records::Subject;
+use tenure_core::values::ServerId;
 use tokio::time::Instant;
 
 /// A caller's refusals are counted for this long.

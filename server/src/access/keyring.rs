@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 use tenure_core::access::{Ca, Fingerprint, Principal};
-use tenure_core::{Endpoint, Revision, ServerId, ServerStatus, State};
+use tenure_core::records::ServerStatus;
+use tenure_core::state::State;
+use tenure_core::values::{Endpoint, Revision, ServerId};
 use tenure_host::secret;
 use tenure_identity::{CredentialsFile, PrivateKey, Signer};
 use tenure_proto::net::TlsIdentity;

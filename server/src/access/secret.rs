@@ -6,8 +6,9 @@
 
 use std::sync::Arc;
 
-use tenure_core::State;
-use tenure_core::recovery::{LeaderKey, Signature};
+use tenure_core::records::Signature;
+use tenure_core::recovery::LeaderKey;
+use tenure_core::state::State;
 use tenure_identity::PrivateKey;
 
 use super::Access;

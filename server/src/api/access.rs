@@ -8,7 +8,8 @@ mod who;
 use std::sync::Arc;
 
 use tenure_core::access::AccessCommand;
-use tenure_core::{Command, Revision};
+use tenure_core::state::Command;
+use tenure_core::values::Revision;
 use tenure_identity::Signer;
 use tenure_proto::v1;
 use tonic::{Request, Response, Status};

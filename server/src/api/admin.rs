@@ -5,7 +5,9 @@ use crate::consensus::{Consensus, Peer};
 use crate::control::Control;
 use futures::{StreamExt, TryStreamExt, stream::BoxStream};
 use std::time::Duration;
-use tenure_core::{Endpoint, ServerId, State, Topology, topology};
+use tenure_core::state::State;
+use tenure_core::state::topology::{self, Topology};
+use tenure_core::values::{Endpoint, ServerId};
 use tenure_proto::{NotOnWire, v1};
 use tonic::{Request, Response, Status};
 

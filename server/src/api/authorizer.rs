@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::access::{AccessCommand, Denied, KeyEntry, Principal};
-use tenure_core::{Ask, Command, Subject};
+use tenure_core::records::Subject;
+use tenure_core::state::{Ask, Command};
 use tenure_identity::Presented;
 use tokio::time::timeout;
 use tonic::Status;

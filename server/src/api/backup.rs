@@ -8,7 +8,9 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use futures::{Stream, future::OptionFuture};
-use tenure_core::{Millis, State, Timestamp, access::Fingerprint};
+use tenure_core::access::Fingerprint;
+use tenure_core::state::State;
+use tenure_core::values::{Millis, Timestamp};
 use tenure_host::secret;
 use tenure_storage::{Label, NewBackup, work};
 use tokio::sync::{Semaphore, mpsc, watch};

@@ -37,7 +37,7 @@ impl Budgets {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::NodeId;
+    use tenure_core::values::NodeId;
 
     #[tokio::test(start_paused = true)]
     async fn one_identity_uses_up_only_its_own_budget_and_gets_it_back() {

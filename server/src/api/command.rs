@@ -2,9 +2,9 @@
 
 use super::refusal;
 use crate::{caller::Author, clock, consensus::Consensus};
-use tenure_core::{
-    Ask, Command, Done, Envelope, Outcome, RequestId, ServiceName, copies::CopiesCommand,
-};
+use tenure_core::copies::CopiesCommand;
+use tenure_core::state::{Ask, Command, Done, Envelope, Outcome, RequestId};
+use tenure_core::values::ServiceName;
 use tenure_storage::format::encode_command;
 use tenure_storage::types::Payload;
 use tonic::Status;

@@ -13,7 +13,9 @@ use tenure_core::copies::{
     Accepted, CopiesCommand, CopiesRefusal, ITEMS_PER_REQUEST_MAX, ItemName, Placing,
     RebalanceStep, Removing, Reported,
 };
-use tenure_core::{Ask, Outcome, ServiceKind, ServiceName, State};
+use tenure_core::records::ServiceKind;
+use tenure_core::state::{Ask, Outcome, State};
+use tenure_core::values::ServiceName;
 use tenure_proto::{copies as wire, v1};
 use tonic::{Request, Response, Status};
 
@@ -115,8 +117,8 @@ fn check_kind(state: &State, service: &ServiceName) -> Result<(), Status> {
 /// Also refuses while the catalog may lack items. A caller would take them for absent.
 fn check_catalog(state: &State, service: &ServiceName) -> Result<(), Status> {
     match state.is_catalog_suspect(service) {
-        true => Err(refusal::rejected(&tenure_core::Reject::new(
-            tenure_core::RejectCode::Recovering,
+        true => Err(refusal::rejected(&tenure_core::state::Reject::new(
+            tenure_core::state::RejectCode::Recovering,
             service,
         ))),
         false => check_kind(state, service),

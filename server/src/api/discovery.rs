@@ -9,7 +9,9 @@ use crate::caller::Caller;
 use crate::consensus::Consensus;
 use futures::{Stream, stream};
 use std::{pin::Pin, sync::Arc};
-use tenure_core::{Record, ServiceName, State, access::Principal};
+use tenure_core::access::Principal;
+use tenure_core::state::{Record, State};
+use tenure_core::values::ServiceName;
 use tenure_proto::{parse_filter, v1};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
@@ -134,7 +136,7 @@ impl v1::discovery_server::Discovery for Service {
         if self
             .consensus
             .reader()
-            .read(tenure_core::State::awaits_agents)
+            .read(tenure_core::state::State::awaits_agents)
         {
             return Err(refusal::awaits_agents());
         }

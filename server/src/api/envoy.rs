@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
-use tenure_core::Zone;
+use tenure_core::values::Zone;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tonic::body::Body;

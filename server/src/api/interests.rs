@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tenure_core::{Compacted, EventBatch, Filter, Key, RecordKind, Revision, ServiceName};
+use tenure_core::state::{Compacted, EventBatch, Filter, Key, RecordKind};
+use tenure_core::values::{Revision, ServiceName};
 use tenure_storage::StateReader;
 use tokio::sync::Notify;
 
@@ -221,7 +222,7 @@ impl Drop for Interest {
 mod tests {
     use super::*;
     use futures::FutureExt;
-    use tenure_core::Event;
+    use tenure_core::state::Event;
 
     fn name(service: &str) -> ServiceName {
         ServiceName::new(service).unwrap()

@@ -17,7 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use tenure_core::{EventBatch, Key, Revision, ServiceName, State};
+use tenure_core::state::{EventBatch, Key, State};
+use tenure_core::values::{Revision, ServiceName};
 use tenure_storage::{Progress, StateReader};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};

@@ -2,7 +2,8 @@
 
 use super::refusal;
 use crate::caller::{Author, Caller};
-use tenure_core::{NodeRef, Note, ServiceName};
+use tenure_core::records::NodeRef;
+use tenure_core::values::{Note, ServiceName};
 use tenure_proto::v1;
 use tonic::{Request, Status};
 

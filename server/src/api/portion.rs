@@ -3,7 +3,8 @@
 use std::{iter::Peekable, vec};
 
 use prost::Message;
-use tenure_core::{Event, Key, Record, Revision};
+use tenure_core::state::{Event, Key, Record};
+use tenure_core::values::Revision;
 use tenure_proto::v1::{
     self,
     watch_response::{Changes, Kind, Snapshot},

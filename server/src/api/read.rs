@@ -18,7 +18,7 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use tenure_core::State;
+use tenure_core::state::State;
 use tenure_proto::v1;
 use tonic::{Code, Status};
 

@@ -4,11 +4,11 @@ use crate::consensus::{Consensus, MembershipError, Peer, ProposeError, ReadError
 use crate::control::ControlError;
 use crate::{caller::Caller, clock};
 use std::net::IpAddr;
-use tenure_core::{
-    Ask, Millis, Reject, Subject,
-    access::Denied,
-    controller::{Blocker, BlockerKind},
-};
+use tenure_core::access::Denied;
+use tenure_core::failover::decision::{Blocker, BlockerKind};
+use tenure_core::records::Subject;
+use tenure_core::state::{Ask, Reject};
+use tenure_core::values::Millis;
 use tenure_proto::{
     refusal::{self, because, status},
     v1::{self, refusal::Reason},

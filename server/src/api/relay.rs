@@ -14,7 +14,7 @@ use axum::http::{HeaderValue, header::USER_AGENT};
 use axum::middleware::Next;
 use axum::response::Response;
 use parking_lot::Mutex;
-use tenure_core::ServerId;
+use tenure_core::values::ServerId;
 use tenure_proto::net::{Channel, RELAY_HEADER};
 use tonic::Status;
 use tonic::codegen::Service as _;

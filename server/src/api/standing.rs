@@ -11,8 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use tenure_core::records::ServerStatus;
 use tenure_core::recovery::{AgentCounts, Census, Supersession};
-use tenure_core::{Endpoint, NodeId, ServerStatus, State};
+use tenure_core::state::State;
+use tenure_core::values::{Endpoint, NodeId};
 use tenure_proto::v1;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};

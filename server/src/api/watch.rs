@@ -18,7 +18,8 @@ use super::{
 use crate::{consensus::Consensus, meters::Watching};
 use futures::{Stream, stream};
 use std::{collections::BTreeMap, sync::Arc, sync::atomic::Ordering::Relaxed, time::Duration};
-use tenure_core::{Compacted, Event, EventBatch, Filter, Key, Record, Revision};
+use tenure_core::state::{Compacted, Event, EventBatch, Filter, Key, Record};
+use tenure_core::values::Revision;
 use tenure_proto::v1::{self, watch_response::Kind};
 use tenure_storage::StateReader;
 use tonic::Status;

@@ -4,7 +4,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use serde::Deserialize;
-use tenure_core::Period;
+use tenure_core::values::Period;
 
 /// Where and how often a server writes backups.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]

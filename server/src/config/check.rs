@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use tenure_core::{Endpoint, NodeName, Period, ServerId};
+use tenure_core::values::{Endpoint, NodeName, Period, ServerId};
 
 use super::file::{self, File};
 use super::shared::{NAMES, OwnTables, TEXT_BYTES_MAX};

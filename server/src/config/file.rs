@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use serde::Deserialize;
-use tenure_core::Period;
+use tenure_core::values::Period;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hyper::Uri;
 use serde::Deserialize;
-use tenure_core::{HookName, Period, ServiceName};
+use tenure_core::values::{HookName, Period, ServiceName};
 
 /// The kinds of event: the codes of the history, and two narrower kinds of `promoted`.
 #[rustfmt::skip]
@@ -21,7 +21,7 @@ const KINDS: &[&str] = &[
 const TRACES: &str = "traces";
 /// The maximum number of hooks. The state keeps twice as many cursors.
 /// So a rolling configuration change loses no cursor.
-const HOOKS_MAX: usize = tenure_core::limits::DELIVERIES_MAX / 2;
+const HOOKS_MAX: usize = tenure_core::values::limits::DELIVERIES_MAX / 2;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use serde::Deserialize;
-use tenure_core::{Endpoint, NodeName, Period, ServiceName};
+use tenure_core::values::{Endpoint, NodeName, Period, ServiceName};
 
 /// Leaves room for the names of a service and a node in a DNS name of 255 bytes.
 const DOMAIN_BYTES_MAX: usize = 100;

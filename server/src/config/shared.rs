@@ -7,7 +7,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use tenure_core::{ServerStatus, SharedTable, State};
+use tenure_core::records::{ServerStatus, SharedTable};
+use tenure_core::state::State;
 
 use super::hooks::{self, Hook, Target};
 use super::{ServerConfig, backup, ports};
@@ -208,7 +209,7 @@ mod tests {
             endorsement: Vec::new(),
             trusted: true,
         };
-        state.put(tenure_core::Record::Access(AccessRecord::Cas(
+        state.put(tenure_core::state::Record::Access(AccessRecord::Cas(
             vec![ca].into(),
         )));
         state
@@ -216,7 +217,7 @@ mod tests {
 
     fn table(text: &str) -> SharedTable {
         SharedTable {
-            source: tenure_core::ServerId(2),
+            source: tenure_core::values::ServerId(2),
             text: Some(text.to_owned()),
             is_restored: false,
         }

@@ -1,7 +1,7 @@
 //! Checkpoints on demand.
 
 use openraft::async_runtime::watch::WatchReceiver;
-use tenure_core::LogIndex;
+use tenure_core::values::LogIndex;
 
 use super::{Consensus, group};
 use crate::raft::fatal;
@@ -50,7 +50,7 @@ pub(super) async fn write(consensus: &Consensus) -> Result<LogIndex, String> {
             Err(format!(
                 "the checkpoint has not finished within {}, and is still being written; \
                  if this recurs, check the server's disk",
-                tenure_core::Millis::from(CHECKPOINT_TIMEOUT)
+                tenure_core::values::Millis::from(CHECKPOINT_TIMEOUT)
             ))
         })
 }

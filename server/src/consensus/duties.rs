@@ -8,7 +8,9 @@
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use tenure_core::{Command, Endpoint, ServerId, ServerStatus, State};
+use tenure_core::records::ServerStatus;
+use tenure_core::state::{Command, State};
+use tenure_core::values::{Endpoint, ServerId};
 use tokio::time::timeout;
 
 use super::{Consensus, SHORT, expiry::Ends, group, membership, own};

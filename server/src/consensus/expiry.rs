@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tenure_core::access::{AccessCommand, Fingerprint, Principal};
-use tenure_core::{Command, Millis, NodeRef, Revision, State, Timestamp};
+use tenure_core::records::NodeRef;
+use tenure_core::state::{Command, State};
+use tenure_core::values::{Millis, Revision, Timestamp};
 use tokio::time::Instant;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -155,7 +157,9 @@ mod tests {
     use tenure_core::access::{
         AccessRecord, AccessRole, Identity, JoinTokenRecord, KeyEntry, Rights,
     };
-    use tenure_core::{Envelope, Note, Record, Scope};
+    use tenure_core::records::Scope;
+    use tenure_core::state::{Envelope, Record};
+    use tenure_core::values::Note;
 
     const HOUR: u64 = 3_600_000;
     const NOW: u64 = 500_000 * HOUR;

@@ -4,7 +4,7 @@ use std::fmt;
 
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
-use tenure_core::ServerId;
+use tenure_core::values::ServerId;
 use tenure_storage::types::TypeConfig;
 
 use super::peer;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
-use tenure_core::ServerId;
+use tenure_core::values::ServerId;
 use tokio::sync::watch;
 
 use super::Consensus;

@@ -1,7 +1,8 @@
 //! Which feature level the cluster could use. After the founding, only an operator raises it,
 //! because that ends the way back.
 
-use tenure_core::{Command, Reject, ServerStatus, State};
+use tenure_core::records::ServerStatus;
+use tenure_core::state::{Command, Reject, State};
 
 use super::Consensus;
 

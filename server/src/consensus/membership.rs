@@ -8,7 +8,9 @@ use futures::future::join_all;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
-use tenure_core::{Command, Endpoint, ServerId, ServerStatus};
+use tenure_core::records::ServerStatus;
+use tenure_core::state::Command;
+use tenure_core::values::{Endpoint, ServerId};
 use tenure_storage::types::{ServerAddr, TypeConfig};
 use tokio::time::{Instant, timeout, timeout_at};
 

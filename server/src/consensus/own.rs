@@ -1,6 +1,8 @@
 //! The server's own commands. Repeating one is harmless, so it needs no request id.
 
-use tenure_core::{Command, Envelope, Note, Outcome, access::Principal};
+use tenure_core::access::Principal;
+use tenure_core::state::{Command, Envelope, Outcome};
+use tenure_core::values::Note;
 use tenure_storage::format::encode_command;
 use tenure_storage::types::Payload;
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use tenure_core::LogIndex;
+use tenure_core::values::LogIndex;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::ReadError;

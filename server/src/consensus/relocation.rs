@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use openraft::ChangeMembers;
-use tenure_core::Command;
+use tenure_core::state::Command;
 use tenure_storage::types::ServerAddr;
 
 use super::membership::{change, check_own_addresses, endpoint, require_leader};

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tenure_core::{
-    Command, DiskUsage, Millis, ServerId, ServerStatus, SharedTable, SharedTables, State, Timestamp,
-};
+use tenure_core::health::DiskUsage;
+use tenure_core::records::{ServerStatus, SharedTable, SharedTables};
+use tenure_core::state::{Command, State};
+use tenure_core::values::{Millis, ServerId, Timestamp};
 use tenure_proto::raft as pb;
 use tokio::time::sleep;
 

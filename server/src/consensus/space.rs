@@ -8,9 +8,10 @@ use std::io;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::{
-    DiskUsage, Finding, Millis, Problem, ServerId, Severity, Subject, access::Principal,
-};
+use tenure_core::access::Principal;
+use tenure_core::health::{DiskUsage, Finding, Problem, Severity};
+use tenure_core::records::Subject;
+use tenure_core::values::{Millis, ServerId};
 use tenure_host::disk_probe::DiskProbe;
 use tenure_storage::{LogReader, work};
 use tokio::time::{sleep, timeout};

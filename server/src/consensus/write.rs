@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
-use tenure_core::Outcome;
+use tenure_core::state::Outcome;
 use tenure_storage::types::Payload;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::timeout;

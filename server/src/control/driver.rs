@@ -9,9 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use tenure_core::controller::{Blocker, Controller, ControllerInput, ControllerOutput, Moved};
-use tenure_core::decision::Notice;
-use tenure_core::{Command, Epoch, Moment, Outcome, Phase, State, Timestamp};
+use tenure_core::failover::controller::{Controller, ControllerInput, ControllerOutput, Moved};
+use tenure_core::failover::decision::{Blocker, Notice};
+use tenure_core::records::Phase;
+use tenure_core::state::{Command, Outcome, State};
+use tenure_core::values::{Epoch, Moment, Timestamp};
 use tenure_proto::v1;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio::{sync::mpsc, task::unconstrained};

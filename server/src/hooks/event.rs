@@ -2,10 +2,9 @@
 //! renamed.
 
 use serde_json::{Value, json};
-use tenure_core::{
-    Cause, HistoryEntry, HistoryEvent, HookName, Member, Phase, Receipt, ServiceName, State,
-    Subject,
-};
+use tenure_core::records::{Cause, HistoryEntry, HistoryEvent, Phase, Receipt, Subject};
+use tenure_core::state::State;
+use tenure_core::values::{HookName, Member, ServiceName};
 
 use super::trace;
 use crate::config::hooks::Hook;

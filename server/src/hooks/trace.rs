@@ -3,7 +3,9 @@
 
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
-use tenure_core::{Millis, NodeId, Phase, Receipt, State};
+use tenure_core::records::{Phase, Receipt};
+use tenure_core::state::State;
+use tenure_core::values::{Millis, NodeId};
 
 /// OTLP's numbers for a span within one system, and for the status of a span that failed.
 const INTERNAL: u8 = 1;
@@ -89,7 +91,7 @@ fn summary(state: &State, receipt: &Receipt) -> Vec<Value> {
 
 /// The findings of one step.
 fn details(state: &State, receipt: &Receipt, phase: Phase) -> Vec<Value> {
-    use tenure_core::wording::join;
+    use tenure_core::values::grammar::join;
     let account = &receipt.account;
     let passed_over = account.considered.iter().filter_map(|candidate| {
         let why = candidate.passed_over.as_ref()?;

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tenure_core::{Heartbeat, NodeId, ServiceName};
+use tenure_core::failover::Heartbeat;
+use tenure_core::values::{NodeId, ServiceName};
 
 /// Reports older than this are dropped.
 const REPORTED_WITHIN: Duration = Duration::from_secs(60);

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::{Member, limits::NODES_MAX};
+use tenure_core::values::Member;
+use tenure_core::values::limits::NODES_MAX;
 use tenure_proto::refusal::{because, status};
 use tenure_proto::v1::{self, refusal::Reason};
 use tokio::sync::watch;
@@ -173,10 +174,10 @@ impl Sessions {
 
     /// Whether a node is heard in a session. One that a partition has ended may be open for
     /// minutes.
-    pub(crate) fn has(&self, node: tenure_core::NodeId) -> bool {
+    pub(crate) fn has(&self, node: tenure_core::values::NodeId) -> bool {
         let first = Member {
             node,
-            incarnation: tenure_core::Incarnation(0),
+            incarnation: tenure_core::values::Incarnation(0),
         };
         let all = self.0.lock();
         let mut own = all

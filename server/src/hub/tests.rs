@@ -1,5 +1,5 @@
 use super::*;
-use tenure_core::{Incarnation, NodeId};
+use tenure_core::values::{Incarnation, NodeId};
 
 const OWN: ServerId = ServerId(2);
 const OTHER: ServerId = ServerId(1);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_core::Millis;
+use tenure_core::values::Millis;
 use tokio::time::Instant;
 
 /// The longest pause between two looks at the backup directory, and before a retry.

@@ -19,7 +19,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::{ServerId, ServiceName};
+use tenure_core::values::{ServerId, ServiceName};
 use tokio::sync::{Semaphore, broadcast, watch};
 use tokio::time::{Instant, sleep};
 

@@ -163,7 +163,7 @@ impl ConnectionLimiter {
             self.log(&format!(
                 "{port}.listen has reached its limit of at most {most} connections, so new ones are closed after {}. \
                  Close idle clients, or raise `LimitNOFILE` in the server's systemd unit",
-                tenure_core::Millis::from(TEMPORARY_LASTS)
+                tenure_core::values::Millis::from(TEMPORARY_LASTS)
             ));
         } else if is_crowded {
             self.log(&format!(

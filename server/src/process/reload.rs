@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::{State, Timestamp};
+use tenure_core::state::State;
+use tenure_core::values::Timestamp;
 use tenure_storage::work;
 use tokio::runtime::Handle;
 use tokio::sync::watch;

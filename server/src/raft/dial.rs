@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_core::ServerId;
+use tenure_core::values::ServerId;
 use tenure_proto::net::{Channel, Security};
 use tenure_proto::raft as pb;
 use tenure_proto::raft::raft_client::RaftClient;

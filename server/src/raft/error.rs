@@ -15,7 +15,7 @@ pub(crate) enum LinkError {
     #[error("the two servers refuse to work together: {0}")]
     Refused(String),
     /// No answer came in time.
-    #[error("the other server gave no answer within {}", tenure_core::Millis::from(*.0))]
+    #[error("the other server gave no answer within {}", tenure_core::values::Millis::from(*.0))]
     TimedOut(Duration),
     /// The other server answered with an error.
     #[error("the other server returned an error: {0}")]

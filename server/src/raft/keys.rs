@@ -1,7 +1,7 @@
 //! Passes the keys of CAs from server to server.
 
-use tenure_core::Subject;
 use tenure_core::access::{Denied, Principal};
+use tenure_core::records::Subject;
 use tenure_proto::raft as pb;
 use tonic::Status;
 

@@ -1,7 +1,7 @@
 //! The current leader, as plain values.
 
 use openraft::async_runtime::watch::WatchReceiver;
-use tenure_core::ServerId;
+use tenure_core::values::ServerId;
 use tokio::sync::watch;
 
 use super::Raft;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::Settings;
 use tenure_core::access::Fingerprint;
+use tenure_core::records::Settings;
 use tenure_proto::raft::link_request::Body as Ask;
 use tenure_proto::raft::link_response::Body as Answer;
 use tenure_proto::raft::{KeysRequest, KeysResponse, ReadIndexRequest, ServerSettings};

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use prost::Message;
-use tenure_core::{Heartbeat, Incarnation, Member, NodeId, ServerId};
+use tenure_core::failover::Heartbeat;
+use tenure_core::values::{Incarnation, Member, NodeId, ServerId};
 use tenure_proto::{raft as pb, v1};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Interval, MissedTickBehavior, interval, sleep, timeout};

@@ -335,7 +335,8 @@ impl Service {
                 }
                 let heard_at = self.peers.leaderless.lock().own();
                 Ok(Answer::Vote(pb::VoteResponse {
-                    leaderless_ms: heard_at.map(|at| tenure_core::Millis::from(at.elapsed()).0),
+                    leaderless_ms: heard_at
+                        .map(|at| tenure_core::values::Millis::from(at.elapsed()).0),
                     ..wire::vote_response_to_wire(&response)
                 }))
             }

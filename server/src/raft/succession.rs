@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use tenure_core::ServerId;
+use tenure_core::values::ServerId;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tenure_core::access::Principal;
 use tenure_core::recovery::Allegiance;
-use tenure_core::{Endpoint, NodeId};
+use tenure_core::values::{Endpoint, NodeId};
 use tenure_identity::Presented;
 use tenure_proto::net::{Security, TlsIdentity};
 use tenure_proto::v1::{self, pledge_client::PledgeClient};

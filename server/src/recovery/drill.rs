@@ -5,7 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tenure_core::{Era, Millis, Note, State, invariants};
+use tenure_core::state::{State, invariants};
+use tenure_core::values::{Era, Millis, Note};
 use tenure_storage::Backup;
 use tokio::time::{sleep, timeout};
 

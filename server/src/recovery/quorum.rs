@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use hyper::{Request, StatusCode, Version};
-use tenure_core::State;
 use tenure_core::access::Fingerprint;
+use tenure_core::state::State;
 use tenure_proto::net::{self, Security};
 use tokio::time::timeout;
 

@@ -8,8 +8,8 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tenure_core::recovery::Signature;
-use tenure_core::{Record, Settings, State};
+use tenure_core::records::{Settings, Signature};
+use tenure_core::state::{Record, State};
 use tenure_identity::{PrivateKey, decrypt, encrypt};
 use tenure_storage::{Backup, BackupDigest, Label};
 

@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use futures::{StreamExt, future::join_all, stream};
 use tenure_core::access::Principal;
-use tenure_core::recovery::{Allegiance, ERAS_AHEAD_MAX, LeaderContact};
-use tenure_core::{Endpoint, Era, NodeId, NodeName, Revision, ServerId, State};
+use tenure_core::records::ERAS_AHEAD_MAX;
+use tenure_core::recovery::{Allegiance, LeaderContact};
+use tenure_core::state::State;
+use tenure_core::values::{Endpoint, Era, NodeId, NodeName, Revision, ServerId};
 use tenure_identity::{CredentialsFile, PrivateKey, Signer};
 use tenure_proto::net::{Security, TlsIdentity};
 use tenure_proto::v1;

@@ -3,10 +3,9 @@
 
 use super::member::Member;
 use super::{Cluster, eventually, payload};
-use tenure_core::{
-    Command, CopiesPolicy, Endpoint, Millis, NodeId, NodeRef, Outcome, Policy, RejectCode,
-    ServiceName,
-};
+use tenure_core::records::{CopiesPolicy, NodeRef, Policy};
+use tenure_core::state::{Command, Outcome, RejectCode};
+use tenure_core::values::{Endpoint, Millis, NodeId, ServiceName};
 use tenure_proto::net::Channel;
 use tenure_proto::v1::{self, copies_client::CopiesClient};
 
@@ -98,7 +97,7 @@ pub fn wrote(name: &str, replaces: u64, storage_nodes: &[u64]) -> v1::ReportedIt
 
 /// The checksum of an item's version in these tests.
 pub fn sum(name: &str, version: u64) -> Vec<u8> {
-    let mut digest = tenure_core::Digest::new();
+    let mut digest = tenure_core::values::Digest::new();
     digest.update(name.as_bytes());
     digest.update(&version.to_be_bytes());
     digest.value().to_be_bytes().to_vec()

@@ -4,7 +4,9 @@
 use super::{BOUND, Cluster, eventually, payload};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tenure_core::{Command, Incarnation, NodeRef};
+use tenure_core::records::NodeRef;
+use tenure_core::state::Command;
+use tenure_core::values::Incarnation;
 use tenure_proto::v1::{self, member_message, server_message::Kind, session_client::SessionClient};
 use tokio::sync::mpsc;
 use tokio::time::timeout;

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-use tenure_core::{Command, Envelope, NodeName, Note, Outcome, ServerId, Timestamp};
+use tenure_core::state::{Command, Envelope, Outcome};
+use tenure_core::values::{NodeName, Note, ServerId, Timestamp};
 use tenure_free_ports::free_port;
 use tenure_proto::net::{self, Channel};
 use tenure_server::{Consensus, Peer, Running, Server, ServerConfig, StartError};

@@ -18,7 +18,8 @@ use tenure_client::{
     WatchEvent,
     ops::{NamedRecord, Ops, OpsError, OpsErrorKind},
 };
-use tenure_core::{Event, Filter, Key, Record, RecordKind, ServiceName, State};
+use tenure_core::state::{Event, Filter, Key, Record, RecordKind, State};
+use tenure_core::values::ServiceName;
 use tokio::{
     sync::watch,
     time::{sleep, timeout, timeout_at},

@@ -4,7 +4,7 @@ use axum::{
     http::header::CONTENT_TYPE,
     response::{IntoResponse, Response},
 };
-use tenure_core::RunbookCode;
+use tenure_core::health::RunbookCode;
 
 macro_rules! embedded {
     ($($name:literal),* $(,)?) => {

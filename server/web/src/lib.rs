@@ -168,7 +168,7 @@ impl HttpHandler {
         else {
             return Err(invalid(format!(
                 "the request body must be at most {bytes_max} bytes long, and must arrive within {}",
-                tenure_core::Millis::from(BODY_WITHIN)
+                tenure_core::values::Millis::from(BODY_WITHIN)
             )));
         };
         // The server's router has left its own extensions in the request. They would be taken for

@@ -12,11 +12,11 @@ use tenure_client::{
     Error,
     ops::{ForecastView, Ops, OpsError, ReceiptView, node_name},
 };
-use tenure_core::{
-    Epoch, Health, NodeName, NodeRef, Receipt, Record, Service, ServiceKind, ServiceName, State,
-    controller::Forecast,
-    decision::{Fact, ReplicaState},
-};
+use tenure_core::failover::decision::{Fact, ReplicaState};
+use tenure_core::health::Forecast;
+use tenure_core::records::{Health, NodeRef, Receipt, Service, ServiceKind};
+use tenure_core::state::{Record, State};
+use tenure_core::values::{Epoch, NodeName, ServiceName};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},

@@ -25,9 +25,9 @@ use tenure_client::{
         Selection, Unlisted, WhichNodes, topology,
     },
 };
-use tenure_core::{
-    Epoch, NodeRef, Note, Period, Revision, ServiceName, Timestamp, Zone, copies::ItemName,
-};
+use tenure_core::copies::ItemName;
+use tenure_core::records::NodeRef;
+use tenure_core::values::{Epoch, Note, Period, Revision, ServiceName, Timestamp, Zone};
 
 /// A value in the form that the command line takes.
 #[derive(JsonSchema)]
@@ -101,7 +101,7 @@ parameters! {
         failover: bool,
     }
     struct OfZone {
-        zone: tenure_core::Zone,
+        zone: tenure_core::values::Zone,
     }
     struct Review {
         service: ServiceName,

@@ -8,7 +8,7 @@ use std::{
     time::Instant,
 };
 use tenure_client::ops::OpsError;
-use tenure_core::ServiceName;
+use tenure_core::values::ServiceName;
 
 /// How many removals are kept for readers that are behind.
 const REMOVALS_MAX: usize = 10_000;

@@ -5,7 +5,9 @@ use std::fmt::Display;
 
 use tenure_core::access::{AccessKey, Principal};
 use tenure_core::copies::ItemName;
-use tenure_core::{ClientId, Epoch, Key, NodeId, Revision, Scope, ServerId, ServiceName};
+use tenure_core::records::Scope;
+use tenure_core::state::Key;
+use tenure_core::values::{ClientId, Epoch, NodeId, Revision, ServerId, ServiceName};
 
 use super::FormatError;
 

@@ -1,7 +1,7 @@
 //! The log position and the number of stored rows.
 
 use minicbor::{Decode, Encode};
-use tenure_core::Revision;
+use tenure_core::values::Revision;
 
 use super::{FormatError, encode, open};
 use crate::types::{LogId, SnapshotMeta, StoredMembership};

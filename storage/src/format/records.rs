@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tenure_core::access::{AccessKey, AccessRecord};
-use tenure_core::{Key, Record};
+use tenure_core::state::{Key, Record};
 
 use super::{FormatError, encode, open};
 

@@ -12,7 +12,8 @@
 //! Its own atomic batches are not used: they hold back all later writes until they are sealed, and
 //! they are untested beyond one segment.
 
-use tenure_core::{Key, Record, Revision};
+use tenure_core::state::{Key, Record};
+use tenure_core::values::Revision;
 
 use super::db::Db;
 use super::part::{self, Tally};

@@ -1,6 +1,7 @@
 //! Reads the rows.
 
-use tenure_core::{LogIndex, State};
+use tenure_core::state::State;
+use tenure_core::values::LogIndex;
 
 use super::db::Db;
 use super::part::{self, Joiner, Opened, Tally};

@@ -5,7 +5,7 @@
 //! value  u8 version, u16 how many parts, u32 crc32c of key, version, parts and bytes; then bytes
 //! ```
 
-use tenure_core::{Key, Record};
+use tenure_core::state::{Key, Record};
 
 use crate::format::{FormatError, decode_key, decode_record, encode_key, encode_record};
 

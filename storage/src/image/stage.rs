@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tenure_core::State;
+use tenure_core::state::State;
 
 use super::checkpoint::{self, CheckpointStep};
 use super::part::{self, Tally};

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tenure_core::{
-    Attributes, Incarnation, Key, Lifecycle, NodeId, NodeName, NodeRecord, Note, Record, Revision,
-};
+use tenure_core::records::{Lifecycle, NodeRecord};
+use tenure_core::state::{Key, Record};
+use tenure_core::values::{Attributes, Incarnation, NodeId, NodeName, Note, Revision};
 
 use super::checkpoint::CheckpointStep;
 use super::part::Tally;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::histogram::Histogram;
-use tenure_core::buckets;
+use tenure_core::values::buckets;
 
 use super::disk::DiskFile;
 use super::error::LogError;

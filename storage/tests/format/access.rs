@@ -7,9 +7,12 @@ use tenure_core::access::{
     AccessCommand, AccessRecord, AccessRole, Ca, Fingerprint, Identity, JoinTokenRecord, KeyEntry,
     Principal, Rights,
 };
-use tenure_core::{
-    ClientId, ClientRecord, Command, Created, Detail, Done, Endpoint, Epoch, Incarnation, LogIndex,
-    Millis, NodeId, Outcome, Record, Reject, RejectCode, Revision, ServerId, Subject, Timestamp,
+use tenure_core::records::Subject;
+use tenure_core::state::{
+    ClientRecord, Command, Created, Detail, Done, Outcome, Record, Reject, RejectCode,
+};
+use tenure_core::values::{
+    ClientId, Endpoint, Epoch, Incarnation, LogIndex, Millis, NodeId, Revision, ServerId, Timestamp,
 };
 
 const HASH: Fingerprint = Fingerprint([1; 32]);

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;
 use proptest::prelude::*;
-use tenure_core::*;
+use tenure_core::records::*;
+use tenure_core::state::*;
+use tenure_core::values::*;
 
 use super::any_failover;
 
@@ -110,7 +112,7 @@ pub fn report() -> impl Strategy<Value = Report> {
             position,
             note,
             attributes,
-            facts: tenure_core::InstanceFacts::default(),
+            facts: tenure_core::records::InstanceFacts::default(),
         },
     )
 }

@@ -3,8 +3,9 @@
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;
 use proptest::prelude::*;
-use tenure_core::decision::{Evidence, PassedOver};
-use tenure_core::*;
+use tenure_core::records::{Evidence, PassedOver, *};
+use tenure_core::state::*;
+use tenure_core::values::*;
 
 use super::any::{note, revision, service};
 
@@ -157,7 +158,7 @@ fn account() -> impl Strategy<Value = Account> {
                 evidence,
                 considered,
                 timeline,
-                old_primary: tenure_core::Position::Unknown,
+                old_primary: tenure_core::values::Position::Unknown,
             },
         )
 }

@@ -9,10 +9,9 @@ use tenure_core::copies::{
     Checked, Checksum, CopiesCommand, CopyState, Item, ItemName, ItemRecord, OneCopy, Placing,
     Rebalance, RebalanceStep, Removing, Reported, Stage, StorageNodeRecord,
 };
-use tenure_core::{
-    Command, CopiesPolicy, Incarnation, Key, Lifecycle, Member, Millis, NodeId, NodeRef, Note,
-    Policy, Record, Revision, ServiceName,
-};
+use tenure_core::records::{CopiesPolicy, Lifecycle, NodeRef, Policy};
+use tenure_core::state::{Command, Key, Record};
+use tenure_core::values::{Incarnation, Member, Millis, NodeId, Note, Revision, ServiceName};
 
 fn service() -> ServiceName {
     ServiceName::new("git-server").expect("name")

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use tenure_core::decision::{Evidence, PassedOver};
-use tenure_core::*;
+use tenure_core::records::{Evidence, PassedOver, *};
+use tenure_core::state::*;
+use tenure_core::values::*;
 
 use super::samples::{note, service};
 
@@ -93,10 +94,10 @@ fn accounts() -> Vec<Account> {
         restarted: node == 2,
     };
     let position = Position::descended(
-        tenure_core::HistoryId::new("8d3c").expect("a short name"),
+        tenure_core::values::HistoryId::new("8d3c").expect("a short name"),
         1 << 40,
-        [tenure_core::Ancestor {
-            history: tenure_core::HistoryId::of_epoch(Epoch(3)),
+        [tenure_core::values::Ancestor {
+            history: tenure_core::values::HistoryId::of_epoch(Epoch(3)),
             until: 7,
         }],
     );
@@ -107,7 +108,11 @@ fn accounts() -> Vec<Account> {
         evidence: [Evidence::OperatorAsked, Evidence::NoPrimaryYet][..at % 3].to_vec(),
         considered: [
             considered(300, position.clone(), None),
-            considered(2, tenure_core::Position::Unknown, Some(PassedOver::Silent)),
+            considered(
+                2,
+                tenure_core::values::Position::Unknown,
+                Some(PassedOver::Silent),
+            ),
         ][..at % 3]
             .to_vec(),
         timeline: Phase::ALL

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use tenure_core::{Key, Record};
+use tenure_core::state::{Key, Record};
 use tenure_garble::{frugally, garbled};
 use tenure_storage::format::{
     decode_command, decode_key, decode_record, encode_command, encode_key, encode_record,

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use openraft::Membership;
-use tenure_core::Revision;
+use tenure_core::values::Revision;
 use tenure_storage::format::{
     Meta, Pending, VERSION, decode_command, decode_key, decode_record, encode_command, encode_key,
     encode_record,

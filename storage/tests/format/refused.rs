@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use minicbor::Encode;
-use tenure_core::{
-    Attributes, Command, Completeness, Endpoint, Epoch, FenceProof, Key, Millis, NodeId, Phase,
-    Record, Revision, Scope, copies::ItemName,
-};
+use tenure_core::copies::ItemName;
+use tenure_core::records::{Completeness, FenceProof, Phase, Scope};
+use tenure_core::state::{Command, Key, Record};
+use tenure_core::values::{Attributes, Endpoint, Epoch, Millis, NodeId, Revision};
 use tenure_garble::frugally;
 use tenure_storage::format::{
     FormatError, VERSION, decode_command, decode_key, decode_record, encode_command, encode_record,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use tenure_core::{Command, Record};
+use tenure_core::state::{Command, Record};
 use tenure_storage::format::{
     FormatError, decode_command, decode_key, decode_record, encode_command, encode_key,
     encode_record,

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use tenure_core::*;
+use tenure_core::records::*;
+use tenure_core::state::*;
+use tenure_core::values::*;
 
 use super::failover;
 
@@ -40,25 +42,25 @@ pub fn report() -> Report {
         health: Health::Degraded,
         role: Some((InstanceRole::Replica, Epoch(7))),
         position: Position::descended(
-            tenure_core::HistoryId::new("8d3c").expect("a short name"),
+            tenure_core::values::HistoryId::new("8d3c").expect("a short name"),
             1 << 40,
-            [tenure_core::Ancestor {
-                history: tenure_core::HistoryId::of_epoch(Epoch(3)),
+            [tenure_core::values::Ancestor {
+                history: tenure_core::values::HistoryId::of_epoch(Epoch(3)),
                 until: 7,
             }],
         ),
         note: note("slow disk"),
         attributes: attributes(&[("version", "7.2"), ("a", "")]),
         facts: InstanceFacts {
-            program: Some(tenure_core::ProgramLease::Kept),
+            program: Some(tenure_core::records::ProgramLease::Kept),
             is_gateway: true,
             wrote_alone: true,
             version: Some(note("8.4.3")),
             load: Some(40),
             apply_lag: Some(Millis(2_000)),
             never_primary: true,
-            opt_out: Some(tenure_core::OptOut::Delayed(Millis(60_000))),
-            ack_control: Some(tenure_core::AckControl::PerReplica),
+            opt_out: Some(tenure_core::records::OptOut::Delayed(Millis(60_000))),
+            ack_control: Some(tenure_core::records::AckControl::PerReplica),
             lags: true,
             unfit: Some(Unfit::Writes),
             memory: Some(MemoryLimit {
@@ -86,7 +88,7 @@ pub fn report() -> Report {
             resigned: true,
             from_agent: true,
             is_volatile: true,
-            needs_copy: Some(tenure_core::CopyNeed::Soon),
+            needs_copy: Some(tenure_core::records::CopyNeed::Soon),
             acks_max: Some(1),
             is_database: true,
             agent: Some(AgentFacts {
@@ -182,7 +184,7 @@ fn recovery_commands() -> Vec<(&'static str, Command)> {
             identities: [(NodeId(6), DataId(60))].into(),
             modified: Revision(11),
             names: [(NodeId(6), name.clone())].into(),
-            signature: recovery::Signature::default(),
+            signature: Signature::default(),
         },
     };
     let (assurances, back, tables) = (assurances(), [name.clone()].into(), shared_tables());
@@ -192,7 +194,7 @@ fn recovery_commands() -> Vec<(&'static str, Command)> {
             Command::BeginEra {
                 succeeds: era,
                 above,
-                primaries: recovery::PrimariesKnownTo::Log,
+                primaries: PrimariesKnownTo::Log,
             },
         ),
         ("Adopt", adopt),
@@ -220,9 +222,9 @@ fn recovery_commands() -> Vec<(&'static str, Command)> {
     ]
 }
 
-fn assurances() -> recovery::Assurances {
+fn assurances() -> Assurances {
     let named = |name: &str| [name.parse().expect("a valid name")].into();
-    recovery::Assurances {
+    Assurances {
         gone: named("db-2"),
         trusted: named("db-3"),
     }
@@ -231,9 +233,9 @@ fn assurances() -> recovery::Assurances {
 fn settings(modified: Revision) -> Settings {
     Settings {
         modified,
-        recovery: Some(recovery::Recovery {
-            lineage: recovery::Lineage(7),
-            stage: recovery::RecoveryStage::AwaitsAgents,
+        recovery: Some(Recovery {
+            lineage: Lineage(7),
+            stage: RecoveryStage::AwaitsAgents,
             assurances: assurances(),
         }),
         backed_up: Some(Timestamp(12)),

@@ -1,6 +1,7 @@
 //! A restart restores exactly the latest checkpoint.
 
-use tenure_core::{Command, Revision};
+use tenure_core::state::Command;
+use tenure_core::values::Revision;
 use tenure_storage::types::{Entry, EntryPayload, Membership, ServerAddr, log_id};
 
 use super::fixture::{Fixture, a_world, add_node, entry, remove_instance, request, service};
@@ -35,8 +36,8 @@ async fn checkpoints_follow_each_other_with_changes_and_deletions() {
     fixture.apply(a_world(40)).await;
     fixture.checkpoint().await;
     for round in 1..=10 {
-        let modified = |state: &tenure_core::State, node| {
-            let instance = state.instance(&service(), tenure_core::NodeId(node));
+        let modified = |state: &tenure_core::state::State, node| {
+            let instance = state.instance(&service(), tenure_core::values::NodeId(node));
             instance.map_or(Revision(0), |instance| instance.modified)
         };
         let expected = fixture.store().reader.read(|state| modified(state, round));
@@ -59,9 +60,9 @@ async fn checkpoints_follow_each_other_with_changes_and_deletions() {
 async fn rows_of_several_parts_grow_and_shrink() {
     let mut fixture = Fixture::new();
     fixture.apply([Command::OpenClient]).await;
-    let long = tenure_core::Note::new(&"x".repeat(500)).expect("note");
+    let long = tenure_core::values::Note::new(&"x".repeat(500)).expect("note");
     let refused = Command::RemoveNode {
-        node: tenure_core::NodeRef::Id(tenure_core::NodeId(999)),
+        node: tenure_core::records::NodeRef::Id(tenure_core::values::NodeId(999)),
         expected: Revision(0),
         reason: long,
     };
@@ -69,7 +70,7 @@ async fn rows_of_several_parts_grow_and_shrink() {
     for sequence in 1..=500 {
         let mut envelope = request(1, sequence, refused.clone());
         envelope.command = Command::BindServer {
-            id: tenure_core::ServerId(u64::MAX - sequence),
+            id: tenure_core::values::ServerId(u64::MAX - sequence),
             directory_id: 7,
         };
         entries.push(entry(fixture.next, &envelope));
@@ -77,7 +78,7 @@ async fn rows_of_several_parts_grow_and_shrink() {
     }
     fixture.apply_entries(entries).await.expect("apply");
     let answers = |fixture: &mut Fixture| {
-        let clients = |state: &tenure_core::State| {
+        let clients = |state: &tenure_core::state::State| {
             state
                 .clients()
                 .values()

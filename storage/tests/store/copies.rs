@@ -6,10 +6,9 @@ use openraft::storage::RaftStateMachine;
 use tenure_core::copies::{
     Checksum, CopiesCommand, ItemName, OneCopy, Placing, RebalanceStep, Removing, Reported,
 };
-use tenure_core::{
-    Command, CopiesPolicy, Incarnation, Lifecycle, Member, NodeId, NodeRef, Note, Policy, Revision,
-    ServiceName, State,
-};
+use tenure_core::records::{CopiesPolicy, Lifecycle, NodeRef, Policy};
+use tenure_core::state::{Command, State};
+use tenure_core::values::{Incarnation, Member, NodeId, Note, Revision, ServiceName};
 
 use super::fixture::{Fixture, add_node};
 
@@ -59,7 +58,7 @@ fn deployment() -> Vec<Command> {
         });
         all.push(Command::AddInstance {
             service: service(),
-            endpoint: tenure_core::Endpoint::new(&format!("{named}:80")).expect("endpoint"),
+            endpoint: tenure_core::values::Endpoint::new(&format!("{named}:80")).expect("endpoint"),
             node: named,
             preference: 100,
         });
@@ -149,7 +148,7 @@ async fn items_and_their_counts_survive_a_restart() {
     assert_eq!(fixture.state(), state);
     assert_eq!(summary(&fixture.state()), summary(&state));
     assert_eq!(fixture.store().reader.digest(), digest);
-    assert!(tenure_core::invariants::check(&fixture.state()).is_empty());
+    assert!(tenure_core::state::invariants::check(&fixture.state()).is_empty());
     let regained = [
         on(CopiesCommand::Regain { member: member(1) }),
         on(CopiesCommand::Empty {

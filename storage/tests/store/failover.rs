@@ -1,11 +1,13 @@
 //! Receipts, pauses, automation and the `syncing` set survive a restart, and so does their removal.
 
-use tenure_core::decision::{Evidence, PassedOver};
-use tenure_core::{
-    Account, Ancestor, Automation, Cause, Command, Completeness, Considered, DataId, Endpoint,
-    Epoch, FenceProof, HistoryId, Incarnation, Member, Membership, Millis, NodeId, NodeRef, Note,
-    Phase, Policy, Position, Rejoin, Returned, Revision, Scope, ServiceKind, ServiceName, State,
-    limits,
+use tenure_core::records::{
+    Account, Automation, Cause, Completeness, Considered, Evidence, FenceProof, Membership,
+    NodeRef, PassedOver, Phase, Policy, Rejoin, Returned, Scope, ServiceKind,
+};
+use tenure_core::state::{Command, State};
+use tenure_core::values::{
+    Ancestor, DataId, Endpoint, Epoch, HistoryId, Incarnation, Member, Millis, NodeId, Note,
+    Position, Revision, ServiceName, limits,
 };
 use tenure_storage::format::encode_key;
 

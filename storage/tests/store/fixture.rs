@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 use futures::stream;
 use openraft::RaftSnapshotBuilder;
 use openraft::storage::RaftStateMachine;
-use tenure_core::{
-    Attributes, ClientId, Command, Endpoint, Envelope, LogIndex, NodeId, NodeName, NodeRef, Note,
-    PeersPolicy, Policy, RequestId, Revision, ServiceName, State, Timestamp,
+use tenure_core::records::{NodeRef, PeersPolicy, Policy};
+use tenure_core::state::{Command, Envelope, RequestId, State};
+use tenure_core::values::{
+    Attributes, ClientId, Endpoint, LogIndex, NodeId, NodeName, Note, Revision, ServiceName,
+    Timestamp,
 };
 use tenure_storage::format::encode_command;
 use tenure_storage::types::{Entry, EntryPayload, Payload, SnapshotMeta, log_id};

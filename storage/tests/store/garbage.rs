@@ -6,7 +6,7 @@ use futures::StreamExt;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
-use tenure_core::State;
+use tenure_core::state::State;
 use tenure_garble::{Edit, edit, fewer_cases};
 use tenure_storage::types::SnapshotMeta;
 use tenure_storage::{SnapshotData, SnapshotError};

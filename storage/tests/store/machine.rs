@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tenure_core::{LogIndex, Revision};
+use tenure_core::values::{LogIndex, Revision};
 use tenure_storage::types::{Entry, EntryPayload, Payload, log_id};
 
 use super::fixture::{Fixture, a_world, add_node, entry, envelope};

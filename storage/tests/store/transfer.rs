@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures::StreamExt;
 use openraft::storage::RaftStateMachine;
-use tenure_core::Revision;
+use tenure_core::values::Revision;
 use tenure_storage::{ImageError, SnapshotData, SnapshotError};
 
 use super::fixture::{Fixture, a_world, add_node};

@@ -10,9 +10,10 @@ use crate::rules::{Rule, Rules};
 use crate::search::Readable;
 use stateright::{Model, Property};
 use std::fmt;
-use tenure_core::store::Observed;
-use tenure_core::vouching::{DataEvidence, Discrepancy, Sighting, Trust};
-use tenure_core::{DataId, Presence};
+use tenure_core::failover::Presence;
+use tenure_core::failover::store::Observed;
+use tenure_core::failover::vouching::{DataEvidence, Discrepancy, Sighting, Trust};
+use tenure_core::values::DataId;
 
 pub const NAMED_DATA: &str = "a proxy serves only the data that the log names";
 

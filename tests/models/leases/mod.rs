@@ -15,8 +15,10 @@ use crate::set::{Node, PerNode, Set};
 use stateright::{Model, Property};
 use std::sync::Arc;
 use steps::Step;
-use tenure_core::protocol::{OutstandingLeases, Pledges};
-use tenure_core::{Millis, Moment, PrimaryPolicy, lease};
+use tenure_core::failover::lease;
+use tenure_core::failover::protocol::{OutstandingLeases, Pledges};
+use tenure_core::records::PrimaryPolicy;
+use tenure_core::values::{Millis, Moment};
 
 /// In seconds. An operator may shorten it to 1.
 const LEASE: u8 = 2;

@@ -5,8 +5,10 @@ use crate::log::{Log, Proposal, candidate, id, ids, member, seconds};
 use crate::rules::Rule;
 use crate::set::{Node, Set};
 use std::{fmt, sync::Arc};
-use tenure_core::protocol::{OutstandingLeases, choose};
-use tenure_core::{FenceProof, Membership, Moment, Position, lease};
+use tenure_core::failover::lease;
+use tenure_core::failover::protocol::{OutstandingLeases, choose};
+use tenure_core::records::{FenceProof, Membership};
+use tenure_core::values::{Moment, Position};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {

@@ -4,10 +4,11 @@ use crate::log::history;
 use crate::rules::{Rule, Rules};
 use crate::set::{Set, Write};
 use std::iter::successors;
-use tenure_core::{
-    Ancestor, DataId, Health, Incarnation, Position, Presence, protocol::KnownData,
-    store::Observation,
-};
+use tenure_core::failover::Presence;
+use tenure_core::failover::protocol::KnownData;
+use tenure_core::failover::store::Observation;
+use tenure_core::records::Health;
+use tenure_core::values::{Ancestor, DataId, Incarnation, Position};
 
 /// What an instance really has. The leader sees only the position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

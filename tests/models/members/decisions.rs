@@ -7,9 +7,13 @@ use super::{Barrier, Bounds, Subject, Survey};
 use crate::log::{Cluster, Log, Proposal, candidate, id, ids};
 use crate::rules::{Rule, Rules};
 use crate::set::{Element, Node, PerNode, Set};
-use tenure_core::decision::PassedOver;
-use tenure_core::protocol::{self, FailoverDecision, FailoverInput, Heard, MemberChanges, choose};
-use tenure_core::{Completeness, DataId, DataIdentity, FenceProof, Ground, Membership, Position};
+use tenure_core::failover::protocol::{
+    self, FailoverDecision, FailoverInput, Heard, MemberChanges, choose,
+};
+use tenure_core::records::{
+    Completeness, DataIdentity, FenceProof, Ground, Membership, PassedOver,
+};
+use tenure_core::values::{DataId, Position};
 
 /// The steps that change the members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -256,7 +260,7 @@ fn promotion(
     Promotion { proposal, receipt }
 }
 
-/// Stands in for `Change::members` in `core/src/controller/service/change.rs`.
+/// Stands in for `Change::members` in `core/src/failover/controller/service/change.rs`.
 fn members_after(input: &FailoverInput<'_>, decision: &FailoverDecision) -> Membership {
     let mut candidates = input.candidates.iter();
     let chosen = candidates.find(|candidate| candidate.node == decision.to);

@@ -6,8 +6,8 @@ use super::decisions::Answers;
 use crate::log::{Cluster, id};
 use crate::rules::{Rule, Rules};
 use crate::set::{Element, Node};
-use tenure_core::protocol::{Candidate, FailoverInput, choose};
-use tenure_core::{Ground, Lifecycle, decision::PassedOver};
+use tenure_core::failover::protocol::{Candidate, FailoverInput, choose};
+use tenure_core::records::{Ground, Lifecycle, PassedOver};
 
 /// Among equals, this replica would be chosen for its name.
 pub const LOCKED: Node = Node::B;

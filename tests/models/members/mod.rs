@@ -19,7 +19,7 @@ use decisions::{Answers, Change, Promotion, Receipt, Reports};
 use lock::{LOCKED, LockHarm};
 use stateright::{Model, Property};
 use steps::Step;
-use tenure_core::{Mode, PrimaryPolicy};
+use tenure_core::records::{Mode, PrimaryPolicy};
 
 /// Changes of the members and of the leader are not bounded, and neither are void proposals.
 #[derive(Debug, Clone, Copy)]

@@ -11,8 +11,9 @@ use crate::rules::{Rule, Rules};
 use crate::search::Readable;
 use stateright::{Model, Property};
 use std::fmt;
-use tenure_core::recovery::{Allegiance, LeaderContact, Lineage};
-use tenure_core::{Era, HighWaterMark};
+use tenure_core::records::Lineage;
+use tenure_core::recovery::{Allegiance, HighWaterMark, LeaderContact};
+use tenure_core::values::Era;
 
 pub const STAYS_WITH_LEADER: &str = "no agent is taken from a living leader";
 pub const SERVERS_GO_ON: &str = "no server stops while it leads an agent";

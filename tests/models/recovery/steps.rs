@@ -5,7 +5,8 @@ use super::{
     STAYS_WITH_LEADER, Site, Step, Word,
 };
 use crate::rules::Rule;
-use tenure_core::recovery::{AgentCounts, RecoveryStage};
+use tenure_core::records::RecoveryStage;
+use tenure_core::recovery::AgentCounts;
 
 impl Site {
     /// The census of a log.

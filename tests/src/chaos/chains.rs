@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tenure_client::{Client, Consistency, Error};
-use tenure_core::{NodeRef, RejectCode};
+use tenure_core::records::NodeRef;
+use tenure_core::state::RejectCode;
 
 use super::Shared;
 use crate::cluster::registers::Register;

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_client::{Client, Consistency};
-use tenure_core::{Command, Epoch, Mode, NodeRef, Policy, PrimaryPolicy, ServiceName};
+use tenure_core::records::{Mode, NodeRef, Policy, PrimaryPolicy};
+use tenure_core::state::Command;
+use tenure_core::values::{Epoch, ServiceName};
 
 use super::Shared;
 use crate::cluster::calls::note;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tenure_client::Client;
-use tenure_core::{NodeId, NodeName};
+use tenure_core::values::{NodeId, NodeName};
 
 use super::Shared;
 

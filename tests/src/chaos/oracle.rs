@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tenure_core::{
-    Assignment, Filter, Instance, Key, LogIndex, NodeId, NodeName, NodeRecord, Record, Revision,
-    State, invariants,
-};
+use tenure_core::records::{Assignment, Instance, NodeRecord};
+use tenure_core::state::{Filter, Key, Record, State, invariants};
+use tenure_core::values::{LogIndex, NodeId, NodeName, Revision};
 
 use super::work::Accounts;
 use super::{chains, epochs, nodes};
@@ -125,10 +124,9 @@ mod tests {
     use crate::cluster::registers::{Register, add_node};
     use std::collections::BTreeSet;
     use std::time::Duration;
-    use tenure_core::{
-        Command, Created, Endpoint, Envelope, Epoch, Mode, NodeRef, Note, Outcome, Policy,
-        PrimaryPolicy, Timestamp,
-    };
+    use tenure_core::records::{Mode, NodeRef, Policy, PrimaryPolicy};
+    use tenure_core::state::{Command, Created, Envelope, Outcome};
+    use tenure_core::values::{Endpoint, Epoch, Note, Timestamp};
 
     /// A state with the nodes a (1) and b (2), both instances of the service, at its first epoch.
     fn sample() -> State {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use tenure_core::{Command, NodeId};
+use tenure_core::state::Command;
+use tenure_core::values::NodeId;
 use tenure_proto::v1::{RequestId, execute_response::Created};
 
 use super::Shared;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tenure_client::{Client, Options};
-use tenure_core::ServiceName;
+use tenure_core::values::ServiceName;
 use tokio::task::JoinSet;
 
 use super::{Counts, Shared, chains, epochs, nodes, repeats};

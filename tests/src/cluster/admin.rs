@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use tenure_client::access::{Invitation, JoinDetails, TokenOptions};
 use tenure_client::{Client, Consistency, Credentials};
 use tenure_core::access::AccessRole;
-use tenure_core::{Automation, ServiceName};
+use tenure_core::records::Automation;
+use tenure_core::values::ServiceName;
 use tenure_identity::CredentialsFile;
 use tenure_proto::net::{Security, TlsIdentity};
 

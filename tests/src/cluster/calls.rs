@@ -5,7 +5,8 @@ use std::error::Error as _;
 use std::fmt;
 use std::time::Duration;
 
-use tenure_core::{Command, Note, Reject, ServerId};
+use tenure_core::state::{Command, Reject};
+use tenure_core::values::{Note, ServerId};
 use tenure_proto::calls::CallStream;
 use tenure_proto::net::Channel;
 use tenure_proto::net::Security;

@@ -1,6 +1,6 @@
 //! Checks that all servers have the same state.
 
-use tenure_core::Command;
+use tenure_core::state::Command;
 use tenure_proto::v1;
 
 use super::{Cluster, ClusterError, SETTLE_BOUND, until};

@@ -1,6 +1,6 @@
 //! The group as the servers themselves see it.
 
-use tenure_core::Command;
+use tenure_core::state::Command;
 use tenure_proto::v1;
 
 use super::{CallError, Cluster, ClusterError, SETTLE_BOUND, until};

@@ -55,7 +55,8 @@ impl Servers {
     pub async fn restore(&mut self, at: usize, file: &Path) {
         let config = self.configs[at].clone();
         let (backup, keys) = (Backup::read(file).expect("a backup"), KeySource::default());
-        let recovery = RestorePlan::plan(config, backup, &keys, tenure_core::Note::default()).await;
+        let recovery =
+            RestorePlan::plan(config, backup, &keys, tenure_core::values::Note::default()).await;
         recovery
             .expect("a plan")
             .carry_out()

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use tenure_client::{Client, Credentials};
-use tenure_core::ServerId;
+use tenure_core::values::ServerId;
 
 pub use crate::Error as ClusterError;
 pub use crate::wait::until;

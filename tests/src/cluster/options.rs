@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::Serialize;
-use tenure_core::{Automation, Millis, Period};
+use tenure_core::records::Automation;
+use tenure_core::values::{Millis, Period};
 
 use crate::failover::network::Host;
 use crate::launcher::Launcher;

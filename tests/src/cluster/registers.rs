@@ -1,9 +1,11 @@
 //! Registers with conditional writes, built on instances. An instance's report is the value, and
 //! its `modified` revision is the version.
 
-use tenure_core::{
-    Attributes, Command, Endpoint, Health, HistoryId, Incarnation, Member, NodeId, NodeName,
-    NodeRef, PeersPolicy, Policy, Position, RejectCode, Report, Revision, ServiceName,
+use tenure_core::records::{Health, NodeRef, PeersPolicy, Policy, Report};
+use tenure_core::state::{Command, RejectCode};
+use tenure_core::values::{
+    Attributes, Endpoint, HistoryId, Incarnation, Member, NodeId, NodeName, Position, Revision,
+    ServiceName,
 };
 use tenure_proto::v1::{self, execute_response::Created};
 

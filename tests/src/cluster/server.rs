@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use tenure_core::ServerId;
+use tenure_core::values::ServerId;
 use tenure_proto::net::Security;
 
 use super::Calls;

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use tenure_core::NodeName;
+use tenure_core::values::NodeName;
 
 /// The stores that the agents of tests can manage.
 pub const STORES: [tenure_agent::driver::DriverKind; 3] = [

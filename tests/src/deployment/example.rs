@@ -8,7 +8,9 @@ use std::process::Output;
 
 use tenure_client::{Client, Consistency, Credentials, copies::PlaceItem};
 use tenure_core::copies::{ItemName, Reported};
-use tenure_core::{Command, Filter, Health, Incarnation, NodeName, NodeRef, Report, State};
+use tenure_core::records::{Health, NodeRef, Report};
+use tenure_core::state::{Command, Filter, State};
+use tenure_core::values::{Incarnation, NodeName};
 
 use super::processes::Deployment;
 use crate::cluster::{Cluster, Options};
@@ -126,7 +128,7 @@ async fn join(client: &Client, topology: &str) -> Result<(), String> {
             commands.push(Command::AddNode {
                 name,
                 zone: None,
-                labels: tenure_core::Attributes::default(),
+                labels: tenure_core::values::Attributes::default(),
                 weight: 100,
             });
             let last = Incarnation(0);

@@ -2,7 +2,8 @@
 //! have no leader for a while.
 
 use tenure_client::{Client, Consistency, FailoverOptions, Resolved};
-use tenure_core::{Epoch, Millis, Mode, NodeRef, Policy, PrimaryPolicy, Receipt, ServiceName};
+use tenure_core::records::{Mode, NodeRef, Policy, PrimaryPolicy, Receipt};
+use tenure_core::values::{Epoch, Millis, ServiceName};
 
 use super::config::node_name;
 use crate::Error;

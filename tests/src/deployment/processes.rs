@@ -4,7 +4,8 @@
 use std::net::SocketAddr;
 
 use tenure_client::{Client, Consistency};
-use tenure_core::{Epoch, InstanceRole, Receipt, ServiceName};
+use tenure_core::records::{InstanceRole, Receipt};
+use tenure_core::values::{Epoch, ServiceName};
 
 use super::{NODES, operator};
 use crate::Error;

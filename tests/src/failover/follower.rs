@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tenure_client::{Client, Error, PrimaryWatcher};
-use tenure_core::ServiceName;
+use tenure_core::values::ServiceName;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 

@@ -79,7 +79,7 @@ impl Template {
         };
         fs::create_dir_all(local_store).map_err(failed(local_store))?;
         let accounts = accounts(dialect);
-        let mut digest = tenure_core::Digest::new();
+        let mut digest = tenure_core::values::Digest::new();
         digest.update(accounts.as_bytes());
         digest.update(dialect.tool("mysqld").as_os_str().as_encoded_bytes());
         let recipe = format!("{}-{RECIPE}-{digest}", dialect.program_name());

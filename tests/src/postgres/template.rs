@@ -96,7 +96,7 @@ impl Template {
     /// See [`Self::of`].
     pub fn with_segments(version: Version, local_store: &Path, mib: u32) -> Result<Self, Error> {
         fs::create_dir_all(local_store).map_err(Error::file("create", local_store))?;
-        let mut digest = tenure_core::Digest::new();
+        let mut digest = tenure_core::values::Digest::new();
         let user = rustix::process::geteuid();
         digest.update(format!("{INITDB:?} {mib} {user:?} {}", accounts()).as_bytes());
         let data = local_store.join(format!("postgres-{version:?}-{digest}"));

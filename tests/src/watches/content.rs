@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use tenure_client::{Client, Consistency};
-use tenure_core::limits::BATCH_COMMANDS_MAX;
-use tenure_core::{Attributes, Command, Filter, Incarnation, NodeName, NodeRef, Revision};
+use tenure_core::records::NodeRef;
+use tenure_core::state::{Command, Filter};
+use tenure_core::values::limits::BATCH_COMMANDS_MAX;
+use tenure_core::values::{Attributes, Incarnation, NodeName, Revision};
 
 use super::picture::{Records, by_key};
 use crate::cluster::{Cluster, ClusterError, Timing};

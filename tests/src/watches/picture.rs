@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use tenure_client::WatchEvent;
-use tenure_core::{Event, Key, Record, Revision};
+use tenure_core::state::{Event, Key, Record};
+use tenure_core::values::Revision;
 
 /// Records by key.
 pub type Records = BTreeMap<Key, Record>;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use prost::Message as _;
-use tenure_core::{Event, Key, Record, Revision};
+use tenure_core::state::{Event, Key, Record};
+use tenure_core::values::Revision;
 use tenure_proto::net::Security;
 use tenure_proto::v1::{self, discovery_client::DiscoveryClient, watch_response::Kind};
 use tonic::Streaming;

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tenure_client::Client;
-use tenure_core::{Key, Record, Revision};
+use tenure_core::state::{Key, Record};
+use tenure_core::values::Revision;
 use tokio::task::JoinSet;
 
 use super::picture::Picture;

@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use tenure_client::{Client, Error, Options};
-use tenure_core::{Revision, ServerId, ServerStatus};
+use tenure_core::records::ServerStatus;
+use tenure_core::values::{Revision, ServerId};
 use tenure_dice::Dice;
 use tenure_server::Backup;
 

@@ -10,8 +10,10 @@ use std::fmt;
 use std::ops::Bound;
 
 use tenure_client::store::PresenceSender;
-use tenure_core::store::{Aspect, FenceKind, Goal, Observation, Observed, Proof};
-use tenure_core::{Endpoint, Epoch, Millis, Moment, NodeId, Note, Position, Presence, Rejoin};
+use tenure_core::failover::Presence;
+use tenure_core::failover::store::{Aspect, FenceKind, Goal, Observation, Observed, Proof};
+use tenure_core::records::Rejoin;
+use tenure_core::values::{Endpoint, Epoch, Millis, Moment, NodeId, Note, Position};
 use tenure_world::store::{Flavor, Process, Store, compare};
 
 use crate::hosts::{Apart, NODES, host, node_at};
@@ -104,7 +106,7 @@ pub struct Deployment {
     apart: Apart,
     histories: u64,
     /// Decides which requests get no answer.
-    dice: tenure_core::Digest,
+    dice: tenure_core::values::Digest,
     abandoned: Vec<Option<Abandoned>>,
     /// How the history of each former primary compared when it began to follow, until its agent has
     /// read that.
@@ -147,7 +149,7 @@ impl Deployment {
             tellers: vec![None; NODES],
             apart: Apart::new(),
             histories: 0,
-            dice: tenure_core::Digest::new(),
+            dice: tenure_core::values::Digest::new(),
             abandoned: vec![None; NODES],
             rejoins: [None; NODES],
             writes: 0,

@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use futures::channel::mpsc;
 use futures::future::join_all;
-use tenure_core::{Command, Era, Member, NodeName, NodeRef};
+use tenure_core::records::NodeRef;
+use tenure_core::state::Command;
+use tenure_core::values::{Era, Member, NodeName};
 use tenure_dice::Dice;
 use tenure_proto::net::Security;
 use tenure_proto::v1::{self, member_message, server_message, session_client::SessionClient};

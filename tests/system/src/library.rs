@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use tenure_client::{Client, Consistency, Error, FailoverOptions, Options};
-use tenure_core::{Filter, NodeName, NodeRef, Record, RecordKind, RejectCode, Revision};
+use tenure_core::records::NodeRef;
+use tenure_core::state::{Filter, Record, RecordKind, RejectCode};
+use tenure_core::values::{NodeName, Revision};
 use testkit::watches::picture::{Picture, Records, by_key, difference};
 
 use crate::nodes;

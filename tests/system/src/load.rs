@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::{Command, Endpoint, NodeId, NodeRef, PeersPolicy, Policy, ServerId, ServiceName};
+use tenure_core::records::{NodeRef, PeersPolicy, Policy};
+use tenure_core::state::Command;
+use tenure_core::values::{Endpoint, NodeId, ServerId, ServiceName};
 use tenure_dice::Dice;
 use tenure_proto::net::Security;
 use tenure_proto::v1::{ExecuteResponse, execute_response::Created};

@@ -10,10 +10,12 @@ use tenure_agent::{AgentConfig, Launch};
 use tenure_client::store::{
     FenceResult, PresenceSender, Purpose, Reconciler, Store, StoreError, WriteAccess,
 };
-use tenure_core::store::{
+use tenure_core::failover::Presence;
+use tenure_core::failover::store::{
     Aspect, Attempt, FenceKind, Goal, Next, Observation, Observed, Proof, in_one_step,
 };
-use tenure_core::{Endpoint, Millis, Policy, Position, Presence, PrimaryPolicy, ServiceName};
+use tenure_core::records::{Policy, PrimaryPolicy};
+use tenure_core::values::{Endpoint, Millis, Position, ServiceName};
 
 use crate::deployment::{Change, Deployment};
 pub use crate::hosts::{NODES, host};

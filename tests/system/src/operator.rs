@@ -22,11 +22,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tenure_client::{Client, Consistency, Error, MovedPrimary, Resolved};
-use tenure_core::decision::Blocker;
-use tenure_core::{
-    Command, Completeness, Epoch, Lifecycle, Mode, NodeId, NodeRecord, NodeRef, Note, Policy,
-    PrimaryPolicy,
+use tenure_core::failover::decision::Blocker;
+use tenure_core::records::{
+    Completeness, Lifecycle, Mode, NodeRecord, NodeRef, Policy, PrimaryPolicy,
 };
+use tenure_core::state::Command;
+use tenure_core::values::{Epoch, NodeId, Note};
 use tenure_dice::Dice;
 use tokio::time::{Instant, sleep};
 

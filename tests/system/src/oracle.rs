@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tenure_client::Consistency;
-use tenure_core::{Severity, Subject};
+use tenure_core::health::Severity;
+use tenure_core::records::Subject;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::library::{Message, client};

@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tenure_core::{
-    Completeness, Epoch, Millis, Mode, Note, Phase, Policy, Receipt, Revision, State,
-};
+use tenure_core::records::{Completeness, Mode, Phase, Policy, Receipt};
+use tenure_core::state::State;
+use tenure_core::values::{Epoch, Millis, Note, Revision};
 
 use crate::deployment::LostWrite;
 use crate::nodes;

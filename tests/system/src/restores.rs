@@ -7,7 +7,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tenure_client::{Client, Options};
-use tenure_core::{Era, Note, Revision, recovery::RecoveryNeeds};
+use tenure_core::health::RecoveryNeeds;
+use tenure_core::values::{Era, Note, Revision};
 use tenure_server::{Backup, KeySource, RestorePlan, ServerConfig};
 
 use crate::disks;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tenure_core::{Epoch, Millis};
+use tenure_core::values::{Epoch, Millis};
 use tenure_dice::Dice;
 use testkit::watches::picture::Records;
 use turmoil::Sim;
@@ -324,7 +324,7 @@ impl<'a> Run<'a> {
             registers.ok_or_else(|| "no registers".to_owned())?;
             // Until then a server may have no directory to restore, and the loss of the primary
             // needs an operator.
-            let in_sync = |state: &tenure_core::State| {
+            let in_sync = |state: &tenure_core::state::State| {
                 Some(state.assignment(&nodes::service())?.in_sync.len())
             };
             if run

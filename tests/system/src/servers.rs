@@ -6,7 +6,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use tenure_core::{State, invariants};
+use tenure_core::state::{State, invariants};
 use tenure_server::{Consensus, GroupStatus, Server, ServerConfig, ServerRole};
 
 use crate::disks;

@@ -1,8 +1,10 @@
 //! A leader's key for tests. No modelled node knows how to forge a digest.
 
 use std::sync::Arc;
-use tenure_core::recovery::{LeaderKey, Signature};
-use tenure_core::{Digest, State};
+use tenure_core::records::Signature;
+use tenure_core::recovery::LeaderKey;
+use tenure_core::state::State;
+use tenure_core::values::Digest;
 
 #[derive(Debug)]
 struct TestKey;

@@ -6,11 +6,10 @@
 //! simulation fails if this model never gives one of them.
 
 use std::collections::{BTreeMap, VecDeque};
-use tenure_core::{
-    Ancestor, Epoch, Health, HistoryId, InstanceFacts, Millis, Moment, NodeId, Note, Position,
-    Presence, Rejoin, TestWrite, Writes,
-    store::{FenceKind, Observation, Observed},
-};
+use tenure_core::failover::store::{FenceKind, Observation, Observed};
+use tenure_core::failover::{Presence, Writes};
+use tenure_core::records::{Health, InstanceFacts, Rejoin, TestWrite};
+use tenure_core::values::{Ancestor, Epoch, HistoryId, Millis, Moment, NodeId, Note, Position};
 
 /// One of this many writes is a test write of the agent.
 const TEST_WRITE_EVERY: usize = 20;

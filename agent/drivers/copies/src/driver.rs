@@ -25,10 +25,12 @@ use tenure_client::store::{
     Attempt, FenceKind, FenceResult, Goal, Next, Observation, Observed, Purpose, Reconciler, Store,
     StoreError, StoreRequest, WriteAccess,
 };
-use tenure_core::{
-    Attributes, CopyOrder, Health, InstanceFacts, NodeName, Note, Presence, ServiceName,
-    StoredCopy, access::NAMES_ATTRIBUTE, copies::ItemName, limits::ATTRIBUTE_VALUE_BYTES_MAX,
-};
+use tenure_core::access::NAMES_ATTRIBUTE;
+use tenure_core::copies::{CopyOrder, ItemName, StoredCopy};
+use tenure_core::failover::Presence;
+use tenure_core::records::{Health, InstanceFacts};
+use tenure_core::values::limits::ATTRIBUTE_VALUE_BYTES_MAX;
+use tenure_core::values::{Attributes, NodeName, Note, ServiceName};
 use tokio::{
     runtime::{Builder, Handle},
     task::JoinSet,
@@ -45,7 +47,7 @@ struct Settings {
     /// Needed only if the instance's endpoint is not an address of this machine.
     listen: Option<SocketAddr>,
     /// How long a removed item can be restored.
-    keep_trash: Option<tenure_core::Period>,
+    keep_trash: Option<tenure_core::values::Period>,
     /// A program that can refuse a push.
     pre_receive: Option<PathBuf>,
     /// A program that runs after each push.

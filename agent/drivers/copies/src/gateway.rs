@@ -33,7 +33,9 @@ use tenure_client::{
     Client, Consistency, Copies,
     copies::{ItemRefusal, Located, Locations, PlaceItem},
 };
-use tenure_core::{Instance, NodeId, Policy, ServiceName, copies::ItemName};
+use tenure_core::copies::ItemName;
+use tenure_core::records::{Instance, Policy};
+use tenure_core::values::{NodeId, ServiceName};
 use tokio::{
     task::JoinSet,
     time::{Instant, timeout_at},

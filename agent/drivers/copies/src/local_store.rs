@@ -36,7 +36,8 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
-use tenure_core::{Era, ServiceName, copies::ItemName};
+use tenure_core::copies::ItemName;
+use tenure_core::values::{Era, ServiceName};
 
 /// How long data that nobody seems to need are kept.
 pub(crate) const WEEK: Duration = Duration::from_secs(7 * 86_400);

@@ -25,11 +25,9 @@ use std::{
     time::Duration,
 };
 use tenure_client::Credentials;
-use tenure_core::{
-    Endpoint, Millis, NodeId,
-    access::{Fingerprint, ItemRight, Principal},
-    copies::ItemName,
-};
+use tenure_core::access::{Fingerprint, ItemRight, Principal};
+use tenure_core::copies::ItemName;
+use tenure_core::values::{Endpoint, Millis, NodeId};
 use tenure_identity::Presented;
 use tenure_proto::net::{Security, Wire};
 use tokio::time::timeout;
@@ -177,7 +175,7 @@ pub(crate) struct TrashEntry {
     pub(crate) name: ItemName,
     pub(crate) id: VersionId,
     pub(crate) size: u64,
-    pub(crate) since: tenure_core::Timestamp,
+    pub(crate) since: tenure_core::values::Timestamp,
 }
 
 /// All that a storage node has, except damaged copies.

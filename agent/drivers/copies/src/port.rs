@@ -24,7 +24,8 @@ use hyper_util::{
 use serde::Serialize;
 use std::{convert::Infallible, io, net::IpAddr, sync::Arc, time::Duration};
 use tenure_client::Credentials;
-use tenure_core::{NodeId, access::ItemRight};
+use tenure_core::access::ItemRight;
+use tenure_core::values::NodeId;
 use tenure_proto::net::{
     Acceptor, Admission, Connections, HttpVersion, Incoming, Listener, Remote,
 };

@@ -17,7 +17,10 @@ use tenure_client::{
     copies::Reported,
     records::{Command, Filter, RecordKind},
 };
-use tenure_core::{NodeId, Scope, State, copies::ItemName};
+use tenure_core::copies::ItemName;
+use tenure_core::records::Scope;
+use tenure_core::state::State;
+use tenure_core::values::NodeId;
 
 /// How long a storage node may take to list its directory.
 const LIST_WITHIN: Duration = Duration::from_secs(600);
@@ -350,7 +353,7 @@ impl Gateway {
         Err(error.with_kind(ErrorKind::Unavailable).reword(|why| format!(
             "the catalog was not rebuilt, because {} could not be searched for the latest writes; {why}. Make sure that \
              every storage node runs, and try again. If at least one does, --accept-loss rebuilds without the others, \
-             which can lose the writes that only they have", tenure_core::wording::listed(&absent)
+             which can lose the writes that only they have", tenure_core::values::grammar::listed(&absent)
         )))
     }
 
@@ -372,7 +375,7 @@ impl Gateway {
         let scope = Scope::Service(self.copies.service().clone());
         let pause = state.pauses().get(&scope);
         if let Some(pause) =
-            pause.filter(|pause| pause.kind == tenure_core::PauseKind::SuspectCatalog)
+            pause.filter(|pause| pause.kind == tenure_core::records::PauseKind::SuspectCatalog)
         {
             let command = Command::RemovePause {
                 scope,

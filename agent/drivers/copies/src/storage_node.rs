@@ -34,11 +34,10 @@ use std::{
 };
 use sweep::SweepOutcome;
 use tenure_client::Consistency;
-use tenure_core::{
-    Era, Health, Millis, NodeName,
-    copies::ItemName,
-    wording::{agreeing, counted},
-};
+use tenure_core::copies::ItemName;
+use tenure_core::records::Health;
+use tenure_core::values::grammar::{agreeing, counted};
+use tenure_core::values::{Era, Millis, NodeName};
 use tenure_host::file_lock::FileLock;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -377,7 +376,7 @@ fn lock_directory(local_store: &LocalStore) -> Result<FileLock, Error> {
 /// be bound. Blocks.
 fn next_state(
     local_store: &LocalStore,
-    service: &tenure_core::ServiceName,
+    service: &tenure_core::values::ServiceName,
     before: DirectoryState,
     catalog: Option<CatalogEntry>,
     binding: Binding,

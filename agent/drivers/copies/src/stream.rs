@@ -125,7 +125,7 @@ pub(crate) async fn next(
             .map_err(|source| cut_short(ErrorKind::Unavailable.caused_by(source))),
         Err(_) => Err(cut_short(ErrorKind::Unavailable.error(format!(
             "no data arrived for {}",
-            tenure_core::Millis::from(within)
+            tenure_core::values::Millis::from(within)
         )))),
     }
 }
@@ -149,7 +149,7 @@ pub(crate) async fn read_all(body: Body, limit: usize) -> Result<Vec<u8>, Error>
         if all.len() + chunk.len() > limit {
             return Err(ErrorKind::Invalid.error(format!(
                 "a request or response is larger than the limit of {}",
-                tenure_core::wording::size(limit as u64)
+                tenure_core::values::grammar::size(limit as u64)
             )));
         }
         all.extend_from_slice(&chunk);

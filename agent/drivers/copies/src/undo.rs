@@ -12,7 +12,8 @@ use axum::body::Body;
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{collections::BTreeMap, time::Duration};
-use tenure_core::{Timestamp, copies::ItemName};
+use tenure_core::copies::ItemName;
+use tenure_core::values::Timestamp;
 use tokio::time::{Instant, sleep};
 
 /// A version of an item that can be restored.

@@ -13,8 +13,9 @@ use tenure_agent::driver::health::ProbeStatus;
 use tenure_agent::driver::members::ReplicaLinks;
 use tenure_agent::driver::process::StartFacts;
 use tenure_client::store::StoreError;
-use tenure_core::store::{Aspect, Goal, Observation, Precondition};
-use tenure_core::{Endpoint, TestWrite};
+use tenure_core::failover::store::{Aspect, Goal, Observation, Precondition};
+use tenure_core::records::TestWrite;
+use tenure_core::values::Endpoint;
 
 use crate::facts::accounts::Account;
 use crate::facts::events::Events;

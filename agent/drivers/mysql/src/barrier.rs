@@ -15,7 +15,7 @@ use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::{
     Barrier, BarrierSettings, Barriers, DriverFuture, PortSet, SettingsError, Unconfirmed,
 };
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tokio::net::TcpSocket;
 use tokio::time::{Instant, sleep};
 

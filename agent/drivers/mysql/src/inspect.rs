@@ -9,7 +9,7 @@ use tenure_agent::driver::PASSWORDLESS;
 use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::{ClockReading, Inspection, InspectionFinding, PowerCutLoss, Profile};
 use tenure_client::store::StoreError;
-use tenure_core::{Endpoint, Timestamp};
+use tenure_core::values::{Endpoint, Timestamp};
 use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
 
@@ -315,7 +315,7 @@ async fn of_tables(
 async fn of_primary(
     connections: &mut Connections,
     own: &Status,
-    primary: &tenure_core::Endpoint,
+    primary: &tenure_core::values::Endpoint,
 ) -> Option<InspectionFinding> {
     let why = match status(connections, On::Other(primary), own.dialect).await {
         Ok(theirs) => errant::before_adoption(own, &theirs)?,
@@ -425,9 +425,9 @@ fn power_cut(own: &Status) -> PowerCutLoss {
 
 /// The mode to which the server's settings amount. Semi-synchronous replication goes on without
 /// replicas after its timeout.
-fn mode_of(own: &Status) -> Option<tenure_core::Mode> {
+fn mode_of(own: &Status) -> Option<tenure_core::records::Mode> {
     let acks = u32::try_from(own.semi.count).ok()?;
-    (own.semi.enabled).then_some(tenure_core::Mode::Synchronous { acks })
+    (own.semi.enabled).then_some(tenure_core::records::Mode::Synchronous { acks })
 }
 
 /// The further right that the agent needs if the server has scheduled events.

@@ -72,10 +72,10 @@ use tenure_agent::driver::{
     Driver, DriverKind, InstanceAt, Journal, LongStep, ProxyBarriers, SettingsError,
 };
 use tenure_client::store::{FenceResult, Purpose, Reconciler, Store, StoreError, WriteAccess};
-use tenure_core::store::{
+use tenure_core::failover::store::{
     Attempt, FenceKind, Goal, Next, Observation, Repairs, StoreRequest, Upkeep,
 };
-use tenure_core::{Endpoint, Epoch, Moment};
+use tenure_core::values::{Endpoint, Epoch, Moment};
 use tokio::time::Instant;
 
 use connection::Connections;

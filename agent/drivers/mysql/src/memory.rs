@@ -33,8 +33,9 @@ use tenure_agent::driver::former_primary::OldClients;
 use tenure_agent::driver::health::{ConnectionLimit, Wait};
 use tenure_agent::driver::rejoin::RejoinPermit;
 use tenure_client::store::StoreError;
-use tenure_core::store::{Aspect, Goal, StoreRequest};
-use tenure_core::{Endpoint, Epoch, Millis, Moment, TestWrite};
+use tenure_core::failover::store::{Aspect, Goal, StoreRequest};
+use tenure_core::records::TestWrite;
+use tenure_core::values::{Endpoint, Epoch, Millis, Moment};
 
 use crate::answers::CopySize;
 use crate::facts::accounts::replica_user;

@@ -9,7 +9,7 @@ use tenure_agent::driver::{
     BarrierOffer, InspectionFinding, LentLogin, Protection, ProtectionStage,
 };
 use tenure_client::store::WriteAccess;
-use tenure_core::wording;
+use tenure_core::values::grammar;
 
 use crate::connection::{Connection, Connector, wrong_password};
 use crate::facts::accounts::PROXY;
@@ -130,7 +130,7 @@ async fn clients_at_risk(
         InspectionFinding::warning(format!(
             "after a KILL QUERY, a failover can lose a commit of {}, because no durable proxy checks it. Connect \
              through the proxy. If you do, its log says why it is not durable",
-            wording::listed(&clients)
+            grammar::listed(&clients)
         ))
     }))
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tenure_agent::driver::release::{FinalRole, RoleAtRelease};
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tokio::time::{Instant, sleep};
 
 use crate::connection::{Connections, On};

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use tenure_agent::driver::helper::HelperConfig;
 use tenure_agent::driver::{InstanceAt, Journal};
-use tenure_core::{Endpoint, ServiceName};
+use tenure_core::values::{Endpoint, ServiceName};
 
 use crate::facts::Notes;
 use crate::layout::Layout;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::Deserialize;
-use tenure_core::{Endpoint, Period};
+use tenure_core::values::{Endpoint, Period};
 
 use tenure_agent::driver::helper::{CopyLogin, Donor, Helper};
 use tenure_agent::driver::net::PortOwner;
@@ -204,7 +204,7 @@ impl Settings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::ServiceName;
+    use tenure_core::values::ServiceName;
 
     fn parse(text: &str) -> Result<Settings, SettingsError> {
         let instance = InstanceAt {

@@ -31,7 +31,7 @@ use tenure_agent::driver::PortSet;
 use tenure_agent::driver::health::MARK;
 use tenure_agent::driver::net::host_and_port;
 use tenure_agent::driver::settings::{Secret, Tls};
-use tenure_core::{Endpoint, Epoch};
+use tenure_core::values::{Endpoint, Epoch};
 
 use crate::facts::accounts::{AccountChange, PROBE, PROXY, READER, REPLICA_PREFIX};
 use crate::facts::dialect::{Dialect, at_least};

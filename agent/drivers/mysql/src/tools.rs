@@ -9,7 +9,7 @@ use tenure_agent::driver::{
     net::{ConnectionError, host_and_port},
 };
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::{Endpoint, Epoch};
+use tenure_core::values::{Endpoint, Epoch};
 
 use crate::connection::process::Process;
 use crate::connection::{Connector, On};

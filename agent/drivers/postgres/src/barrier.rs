@@ -11,7 +11,7 @@ use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::{
     Barrier, BarrierSettings, Barriers, DriverFuture, PortSet, SettingsError, Unconfirmed,
 };
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tokio::time::timeout;
 
 use crate::connection::{Connection, Connector, Error, Session};

@@ -10,7 +10,7 @@ use tenure_agent::driver::net::{Address, ConnectionError, Denial, PortOwner};
 use tenure_agent::driver::settings::Tls;
 use tenure_agent::driver::{PortSet, ShownPorts};
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;

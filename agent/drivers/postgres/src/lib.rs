@@ -53,10 +53,10 @@ use tenure_agent::driver::{
     Driver, DriverKind, InstanceAt, Journal, LongStep, ProxyBarriers, SettingsError,
 };
 use tenure_client::store::{FenceResult, Purpose, Reconciler, Store, StoreError, WriteAccess};
-use tenure_core::store::{
+use tenure_core::failover::store::{
     Attempt, FenceKind, Goal, Next, Observation, Repairs, StoreRequest, Upkeep,
 };
-use tenure_core::{Endpoint, Epoch, Moment};
+use tenure_core::values::{Endpoint, Epoch, Moment};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -208,8 +208,8 @@ impl Store for Postgres {
     fn report(&mut self, reading: Reading) -> Observation {
         let mut seen = self.remember(|memory, now| memory.report(&reading, now));
         // The leader would otherwise take the WAL of older sessions as a sign of life.
-        if seen.stalled > tenure_core::Millis(0) && self.writer.is_refused() {
-            seen.facts.unfit = Some(tenure_core::Unfit::Writes);
+        if seen.stalled > tenure_core::values::Millis(0) && self.writer.is_refused() {
+            seen.facts.unfit = Some(tenure_core::records::Unfit::Writes);
         }
         let postmaster = self.memory.notes().postmaster.as_ref();
         if reading.facts().is_some() {

@@ -13,8 +13,8 @@ use tenure_agent::driver::rejoin::SavedWrites;
 use tenure_agent::driver::release::FoundSettings;
 use tenure_agent::driver::runs::{LoadedData, ProcessChange, WriteKeeping};
 use tenure_client::store::StoreError;
-use tenure_core::store::{Aspect, Goal, Observation};
-use tenure_core::{Endpoint, Epoch, Millis, Moment, Position};
+use tenure_core::failover::store::{Aspect, Goal, Observation};
+use tenure_core::values::{Endpoint, Epoch, Millis, Moment, Position};
 
 use crate::facts::history::History;
 use crate::facts::jobs::{Job, JobOutput, Jobs};
@@ -430,8 +430,8 @@ impl Memory {
             .handed_over
             .clone()
             .filter(|(position, _)| *position != Position::Unknown)?;
-        let why = tenure_core::Note::truncated("the server is restarting as a standby");
-        let role = tenure_core::store::Observed::Fenced;
+        let why = tenure_core::values::Note::truncated("the server is restarting as a standby");
+        let role = tenure_core::failover::store::Observed::Fenced;
         Some(Observation::unseen(
             self.notes().runs.number(),
             role,

@@ -12,7 +12,7 @@ use tenure_agent::driver::settings::{
     CommonSettings, StoreDefaults, StoreLogin, program, read_secret, within,
 };
 use tenure_agent::driver::{InstanceAt, SettingsError};
-use tenure_core::{Endpoint, Period};
+use tenure_core::values::{Endpoint, Period};
 
 use crate::conninfo;
 

@@ -20,7 +20,7 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use tenure_core::{Millis, ServiceName};
+use tenure_core::values::{Millis, ServiceName};
 
 use crate::facts::{CLOSED, FENCED, KEY_PREFIX, NOWHERE, acks};
 

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use tenure_agent::driver::InstanceAt;
 use tenure_agent::driver::StepProgress;
 use tenure_client::store::WriteAccess;
-use tenure_core::{Endpoint, ServiceName};
+use tenure_core::values::{Endpoint, ServiceName};
 use tenure_garble::{fewer_cases, frugally, garbled, garbled_text};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;

@@ -71,7 +71,7 @@ use tenure_client::store::{
     Attempt, FenceKind, FenceResult, Goal, Next, Observation, Purpose, Reconciler, Repairs, Store,
     StoreError, StoreRequest, Upkeep, WriteAccess,
 };
-use tenure_core::{Endpoint, Epoch, Millis};
+use tenure_core::values::{Endpoint, Epoch, Millis};
 
 use connection::Connector;
 use connection::connections::Connections;

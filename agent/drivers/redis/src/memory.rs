@@ -18,8 +18,8 @@ use std::time::Duration;
 
 use tenure_agent::driver::former_primary::OldClients;
 use tenure_agent::driver::net::host_and_port;
-use tenure_core::store::{Aspect, FenceKind, Goal, Observation, StoreRequest};
-use tenure_core::{Endpoint, Epoch, Millis, Moment, Position};
+use tenure_core::failover::store::{Aspect, FenceKind, Goal, Observation, StoreRequest};
+use tenure_core::values::{Endpoint, Epoch, Millis, Moment, Position};
 
 use crate::facts::info::{Process, Replication};
 use crate::facts::members::Members;

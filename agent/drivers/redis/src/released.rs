@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use tenure_agent::driver::{InstanceAt, Journal};
-use tenure_core::{Endpoint, ServiceName};
+use tenure_core::values::{Endpoint, ServiceName};
 
 use crate::facts::notes::Notes;
 

@@ -11,7 +11,7 @@ use tenure_agent::driver::settings::{
     read_secret, within,
 };
 use tenure_agent::driver::{InstanceAt, SettingsError};
-use tenure_core::{Endpoint, Period};
+use tenure_core::values::{Endpoint, Period};
 
 /// The names that `rename-command` has given, by the usual name.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -164,7 +164,7 @@ pub(crate) fn login(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::ServiceName;
+    use tenure_core::values::ServiceName;
 
     fn parse(text: &str) -> Result<Settings, SettingsError> {
         let instance = InstanceAt {

@@ -2,7 +2,7 @@
 
 use tenure_agent::driver::{Forward, PutBackError, Unconfirmed};
 use tenure_client::store::Observation;
-use tenure_core::Writes;
+use tenure_core::failover::Writes;
 
 use super::server::Server;
 use super::setup::{

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tenure_client::store::{Observation, Observed, PresenceWatch, Proof, Reconciler};
-use tenure_core::Presence;
+use tenure_core::failover::Presence;
 
 use super::server::Server;
 use super::setup::{BOUND, FENCE, Group, PLAIN, driver, promote, see};
@@ -255,7 +255,10 @@ async fn fencing_an_exited_process_succeeds() {
     let (mut server, mut driver, _) = running().await;
     server.kill();
     let outcome = driver.carry_out(FENCE, None).await;
-    assert_eq!(outcome, Ok(Proof::at(tenure_core::Position::Unknown)));
+    assert_eq!(
+        outcome,
+        Ok(Proof::at(tenure_core::values::Position::Unknown))
+    );
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tenure_client::store::{Observed, Proof};
-use tenure_core::Millis;
+use tenure_core::values::Millis;
 
 use super::client::{Client, Reply};
 use super::server::Server;
@@ -212,7 +212,7 @@ async fn an_unresponsive_instance_is_killed_only_if_allowed() {
     servers[0].freeze();
     assert_eq!(
         drivers[0].carry_out(FENCE, None).await,
-        Ok(Proof::at(tenure_core::Position::Unknown))
+        Ok(Proof::at(tenure_core::values::Position::Unknown))
     );
     assert!(servers[0].ends_within(BOUND));
 }
@@ -235,7 +235,7 @@ async fn the_stop_command_is_tried_before_a_kill() {
     // The process is the test's child: its port is closed as soon as it is killed.
     assert_eq!(
         driver.carry_out(FENCE, None).await,
-        Ok(Proof::at(tenure_core::Position::Unknown))
+        Ok(Proof::at(tenure_core::values::Position::Unknown))
     );
     assert!(servers[0].path().join("stopped").exists());
 }

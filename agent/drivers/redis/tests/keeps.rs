@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tenure_client::store::{Observation, Observed, Proof, Reconciler};
-use tenure_core::Health;
+use tenure_core::records::Health;
 
 use super::client::Reply;
 use super::server::Server;
@@ -185,7 +185,7 @@ async fn a_password_that_the_agent_lacks_is_named() {
             .is("OK")
     );
     see(&mut agent, "the password", |seen| {
-        seen.facts.unfit == Some(tenure_core::Unfit::Rights)
+        seen.facts.unfit == Some(tenure_core::records::Unfit::Rights)
     })
     .await;
 }
@@ -256,7 +256,7 @@ async fn the_test_write_is_read_at_a_replica_that_serves_no_stale_data() {
     let strict = Server::with(&["--appendonly", "yes", "--replica-serve-stale-data", "no"]);
     let mut group = Group::of(vec![Server::start(), strict], PLAIN).await;
     see(&mut group.drivers[0], "a test write", |observation| {
-        observation.writes == tenure_core::Writes::Confirmed
+        observation.writes == tenure_core::failover::Writes::Confirmed
     })
     .await;
     group.write("a", "1");

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tenure_client::store::{Observation, Proof, Reconciler};
-use tenure_core::Health;
+use tenure_core::records::Health;
 
 use super::server::Server;
 use super::setup::{BOUND, Group, PLAIN, driver, following, permission, position, see, see_linked};

@@ -1,7 +1,9 @@
 //! How the driver reports instances that run but take no writes.
 
 use tenure_client::store::Observed;
-use tenure_core::{Health, Millis, Presence};
+use tenure_core::failover::Presence;
+use tenure_core::records::Health;
+use tenure_core::values::Millis;
 
 use super::server::Server;
 use super::setup::{FENCE, Group, PLAIN, POSITION, driver, position, promote, see};

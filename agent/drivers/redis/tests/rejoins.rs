@@ -8,7 +8,8 @@ use std::task::Poll;
 use std::time::Instant;
 
 use tenure_client::store::{Observed, Proof, Reconciler, StoreError};
-use tenure_core::{Rejoin, Writes};
+use tenure_core::failover::Writes;
+use tenure_core::records::Rejoin;
 
 use super::server::Server;
 use super::setup::{
@@ -180,7 +181,7 @@ async fn ahead_and_diverged_are_saved_and_can_be_replayed() {
         assert!(
             note.contains(&format!(
                 "3 changes ({}) saved to",
-                tenure_core::wording::size(end - fork)
+                tenure_core::values::grammar::size(end - fork)
             )),
             "{note}"
         );

@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use tenure_client::store::{Observation, Proof, Reconciler};
-use tenure_core::{Health, Position, Writes};
+use tenure_core::failover::Writes;
+use tenure_core::records::Health;
+use tenure_core::values::Position;
 
 use super::server::Server;
 use super::setup::{

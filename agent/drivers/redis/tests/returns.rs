@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tenure_client::store::{Observed, Proof, StoreError};
-use tenure_core::{Health, Rejoin};
+use tenure_core::records::{Health, Rejoin};
 
 use super::rejoins::{Pair, fed, quiet, replayed, saved, set};
 use super::server::Server;

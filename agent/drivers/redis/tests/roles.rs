@@ -3,7 +3,9 @@
 use std::time::Instant;
 
 use tenure_client::store::{Observed, Proof};
-use tenure_core::{Endpoint, Health, Presence};
+use tenure_core::failover::Presence;
+use tenure_core::records::Health;
+use tenure_core::values::Endpoint;
 
 use super::server::Server;
 use super::setup::{

@@ -6,7 +6,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tenure_agent::driver::InstanceAt;
 use tenure_client::store::{Observation, Observed, Proof, Reconciler};
-use tenure_core::{Endpoint, Health, Presence, Rejoin, ServiceName};
+use tenure_core::failover::Presence;
+use tenure_core::records::{Health, Rejoin};
+use tenure_core::values::{Endpoint, ServiceName};
 
 use super::server::Server;
 use super::setup::{

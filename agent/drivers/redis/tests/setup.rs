@@ -8,7 +8,7 @@ use tenure_client::store::{
     Acks, Aspect, FenceKind, Goal, Observation, Observed, PrimaryGoal, Proof, Reconciler,
     StoreError, StoreRequest, WriteAccess,
 };
-use tenure_core::{Endpoint, Epoch, Millis, NodeId, Position, ServiceName};
+use tenure_core::values::{Endpoint, Epoch, Millis, NodeId, Position, ServiceName};
 
 use super::server::Server;
 
@@ -147,7 +147,7 @@ pub fn following_at(epoch: u64, primary: &Endpoint) -> StoreRequest {
     let goal = Goal::Replica {
         epoch: Epoch(epoch),
         primary: primary.clone(),
-        kind: tenure_core::ReplicaKind::Member,
+        kind: tenure_core::failover::store::ReplicaKind::Member,
     };
     StoreRequest::Reach {
         goal,

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use tenure_client::store::{Observed, Proof, Reconciler};
-use tenure_core::{Millis, Position};
+use tenure_core::values::{Millis, Position};
 
 use super::client::{Client, Reply};
 use super::setup::{

@@ -1,7 +1,8 @@
 //! Instances that serve their clients while the agent cannot observe them.
 
 use tenure_client::store::{Observation, Observed, Reconciler};
-use tenure_core::{Health, Millis};
+use tenure_core::records::Health;
+use tenure_core::values::Millis;
 
 use super::client::Client;
 use super::server::Server;

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use tenure_core::copies::Checksum;
-use tenure_core::store::{Observation, Observed};
-use tenure_core::{
-    Ancestor, Attributes, Health, HistoryId, InstanceFacts, Millis, Note, Position, Presence,
-    Rejoin, StoredCopy, Writes,
-};
+use tenure_core::copies::{Checksum, StoredCopy};
+use tenure_core::failover::store::{Observation, Observed};
+use tenure_core::failover::{Presence, Writes};
+use tenure_core::records::{Health, InstanceFacts, Rejoin};
+use tenure_core::values::{Ancestor, Attributes, HistoryId, Millis, Note, Position};
 
 use super::super::Capacity;
 use tenure_client::store::StoreError;

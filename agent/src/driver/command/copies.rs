@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use tenure_core::{CopyOrder, OrderKind, StoredCopy};
+use tenure_core::copies::{CopyOrder, OrderKind, StoredCopy};
 
 use super::super::{Capacity, CopyDriver, DriverFuture};
 use super::Program;

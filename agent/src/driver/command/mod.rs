@@ -14,7 +14,9 @@ use tenure_client::store::{
     Aspect, Attempt, FenceKind, FenceResult, Goal, Next, Observation, Observed, PresenceSender,
     Proof, Purpose, Reconciler, Store, StoreError, WriteAccess,
 };
-use tenure_core::{Endpoint, Health, Note, Position, Presence};
+use tenure_core::failover::Presence;
+use tenure_core::records::Health;
+use tenure_core::values::{Endpoint, Note, Position};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 

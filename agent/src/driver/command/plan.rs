@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use tenure_core::store::{
+use tenure_core::failover::store::{
     Aspect, Attempt, Goal, Next, Observation, Observed, PrimaryGoal, Proof, StepKind,
 };
 

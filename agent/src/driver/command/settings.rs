@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Deserialize;
-use tenure_core::Period;
+use tenure_core::values::Period;
 
 use super::super::SettingsError;
 use super::super::settings::{program, typed, within};

@@ -19,8 +19,9 @@
 //! 5. The deposal ends when the successor loses its role, its process or any of its data, because
 //!    the former primary may then get the role back.
 
-use tenure_core::store::{Aspect, Goal, Observation, StoreRequest};
-use tenure_core::{Endpoint, Millis, Moment, Presence};
+use tenure_core::failover::Presence;
+use tenure_core::failover::store::{Aspect, Goal, Observation, StoreRequest};
+use tenure_core::values::{Endpoint, Millis, Moment};
 
 /// How long the former primary's own agent gets to complete its fence.
 const OWN_AGENT_WITHIN: Millis = Millis(2_000);
@@ -186,8 +187,8 @@ impl Deposal {
 
 #[cfg(test)]
 mod tests {
-    use tenure_core::store::{Acks, FenceKind, PrimaryGoal};
-    use tenure_core::{Epoch, ReplicaKind};
+    use tenure_core::failover::store::{Acks, FenceKind, PrimaryGoal, ReplicaKind};
+    use tenure_core::values::Epoch;
 
     use super::FormerState::{Attended, Fenced, Gone, MovedOn, Paused, Writable};
     use super::*;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tenure_client::clock;
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::Endpoint;
-use tenure_core::store::{Observation, StoreRequest};
+use tenure_core::failover::store::{Observation, StoreRequest};
+use tenure_core::values::Endpoint;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

@@ -13,7 +13,7 @@
 //!    count has changed, for one minute. The count is read at most once a second.
 //! 4. A disconnection stays due until it has succeeded.
 
-use tenure_core::{Epoch, Millis, Moment};
+use tenure_core::values::{Epoch, Millis, Moment};
 
 /// How long a client's pool may still reconnect by a cached address. Java caches one for 30 s.
 const CACHES_LAST: Millis = Millis(35_000);

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
-use tenure_core::{Epoch, Millis, Writes, buckets};
+use tenure_core::failover::Writes;
+use tenure_core::values::{Epoch, Millis, buckets};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};

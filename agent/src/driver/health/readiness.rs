@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
-use tenure_core::store::Observation;
-use tenure_core::{Health, Note, Unfit};
+use tenure_core::failover::store::Observation;
+use tenure_core::records::{Health, Unfit};
+use tenure_core::values::Note;
 use tokio::time::Instant;
 
 use crate::driver::net::{ConnectionError, Denial};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ring::digest::{SHA256, digest};
 use tenure_client::store::StoreError;
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::sync::oneshot;
 use tokio::sync::watch;

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use rustix::io::Errno;
 use rustix::net::sockopt;
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tenure_proto::net::names;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout_at};

@@ -3,8 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use tenure_core::Endpoint;
-use tenure_core::store::{Aspect, Goal, StoreRequest};
+use tenure_core::failover::store::{Aspect, Goal, StoreRequest};
+use tenure_core::values::Endpoint;
 use tenure_proto::net::names::{self, ResolveError, Timeouts};
 
 use super::host_and_port;

@@ -1,6 +1,6 @@
 //! Converts between an endpoint and its host and port.
 
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 
 /// The host (an IPv6 address without its brackets) and the port of an endpoint.
 pub fn host_and_port(endpoint: &Endpoint) -> (String, u16) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 
 use tenure_client::store::StoreError;
 
@@ -120,7 +120,7 @@ impl std::fmt::Display for ConnectionError {
             Self::Timeout(within) => write!(
                 f,
                 "no response within {}",
-                tenure_core::Millis::from(*within)
+                tenure_core::values::Millis::from(*within)
             ),
             Self::Denied(denial) => write!(f, "{denial}"),
             Self::Server { code: 0, message } => write!(f, "{message}"),

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use tenure_client::Credentials;
-use tenure_core::Endpoint;
 use tenure_core::access::Principal;
+use tenure_core::values::Endpoint;
 use tenure_proto::net::{
     Acceptor, Admission, Connections, HttpVersion, Incoming, Listener, Security, Wire,
 };

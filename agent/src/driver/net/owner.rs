@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tokio::time::Instant;
 
 use super::{Address, ConnectionError, Denial, knock};

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tenure_client::{Client, WatchEvent};
-use tenure_core::{Event, Filter, Key, Record, RecordKind, ServiceName};
+use tenure_core::state::{Event, Filter, Key, Record, RecordKind};
+use tenure_core::values::ServiceName;
 use tenure_proto::net::names;
 use tokio::time::{Instant, sleep};
 
@@ -80,7 +81,8 @@ impl Hosts {
 mod tests {
     use super::*;
     use std::sync::Arc;
-    use tenure_core::{Endpoint, Incarnation, Instance, NodeId, Report, Revision};
+    use tenure_core::records::{Instance, Report};
+    use tenure_core::values::{Endpoint, Incarnation, NodeId, Revision};
 
     fn moved(node: u64, endpoint: &str) -> WatchEvent {
         let revision = Revision(1);

@@ -1,7 +1,8 @@
 //! One check of a peer.
 
 use hyper::{HeaderMap, Request};
-use tenure_core::{Endpoint, Presence};
+use tenure_core::failover::Presence;
+use tenure_core::values::Endpoint;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -49,7 +50,7 @@ pub(super) async fn check(settings: &Settings) -> Result<Checked, Failed> {
     timeout(within, checking).await.unwrap_or_else(|_| {
         let why = format!(
             "the health check timed out after {}",
-            tenure_core::Millis::from(within)
+            tenure_core::values::Millis::from(within)
         );
         Err(Failed::new(Presence::Unknown, why))
     })

@@ -10,7 +10,9 @@ use tenure_client::store::{
     Attempt, FenceKind, FenceResult, Goal, Next, Observation, Observed, PresenceSender, Purpose,
     Reconciler, Store, StoreError, StoreRequest, WriteAccess,
 };
-use tenure_core::{Attributes, Health, InstanceFacts, Millis, Note, Position, Presence};
+use tenure_core::failover::Presence;
+use tenure_core::records::{Health, InstanceFacts};
+use tenure_core::values::{Attributes, Millis, Note, Position};
 use tokio::time::Instant;
 
 use super::{Driver, InstanceAt, SettingsError};
@@ -127,7 +129,7 @@ impl Peer {
             role: Observed::Peer,
             position: Position::Unknown,
             stalled: Millis(0),
-            writes: tenure_core::Writes::Unknown,
+            writes: tenure_core::failover::Writes::Unknown,
             note: Note::truncated(self.latest.failure.as_deref().unwrap_or_default()),
             attributes: Attributes::default(),
             facts: InstanceFacts {

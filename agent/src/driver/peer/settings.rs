@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::Deserialize;
-use tenure_core::{Endpoint, Period};
+use tenure_core::values::{Endpoint, Period};
 
 use super::super::settings::{program, typed, within};
 use super::super::{InstanceAt, SettingsError};
@@ -152,7 +152,7 @@ fn check(instance: &InstanceAt, raw: RawSettings) -> Result<Check, SettingsError
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::ServiceName;
+    use tenure_core::values::ServiceName;
 
     #[test]
     fn an_error_names_the_key() {

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use tenure_core::Presence;
+use tenure_core::failover::Presence;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};

@@ -9,8 +9,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tenure_core::store::{Aspect, Goal, Observation, Observed, StoreRequest};
-use tenure_core::{Note, Position, Presence, ServiceName};
+use tenure_core::failover::Presence;
+use tenure_core::failover::store::{Aspect, Goal, Observation, Observed, StoreRequest};
+use tenure_core::values::{Note, Position, ServiceName};
 use tokio::time::Instant;
 
 use super::pid::{self, Work};
@@ -172,7 +173,7 @@ impl LastSeen {
             format!(
                 "the store has not responded for {}, but its process is busy, probably with a long command that blocks \
                  all others. The agent waits a limited time for it to finish. If this recurs, check the slow log",
-                tenure_core::Millis(busy.as_secs() * 1_000)
+                tenure_core::values::Millis(busy.as_secs() * 1_000)
             )
         })
     }
@@ -182,7 +183,8 @@ impl LastSeen {
 mod tests {
     use super::*;
     use crate::driver::net::Denial;
-    use tenure_core::{Health, Note};
+    use tenure_core::records::Health;
+    use tenure_core::values::Note;
 
     fn seen(role: Observed) -> Observation {
         Observation {

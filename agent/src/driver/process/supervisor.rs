@@ -7,7 +7,9 @@ use tenure_client::store::{
     Aspect, Observation, Observed, PresenceSender, PresenceWatch, StoreError, StoreRequest,
     WriteAccess,
 };
-use tenure_core::{Endpoint, Epoch, Health, Note, Position, Presence, Writes};
+use tenure_core::failover::{Presence, Writes};
+use tenure_core::records::Health;
+use tenure_core::values::{Endpoint, Epoch, Note, Position};
 use tokio::time::{Instant, sleep};
 
 use super::exit::{Canary, ExitSign, ExitWatch};
@@ -367,7 +369,7 @@ impl Supervisor {
 mod tests {
     use std::future::pending;
 
-    use tenure_core::{Millis, ServiceName};
+    use tenure_core::values::{Millis, ServiceName};
     use tokio::sync::watch;
     use tokio::time::timeout;
 

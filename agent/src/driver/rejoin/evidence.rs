@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use tenure_core::{Endpoint, Epoch};
+use tenure_core::values::{Endpoint, Epoch};
 
 use crate::driver::settings::OnDiverged;
 

@@ -30,8 +30,8 @@ mod saved;
 mod tests;
 mod wording;
 
-use tenure_core::Rejoin;
-use tenure_core::store::Intent;
+use tenure_core::failover::store::Intent;
+use tenure_core::records::Rejoin;
 
 pub use evidence::{
     Acknowledging, Coverage, GoalAge, OwnData, RejoinEvidence, RejoinMethod, SavedWrites, SetAside,

@@ -1,7 +1,7 @@
 //! The values without which a driver cannot plan a step that overwrites data.
 
-use tenure_core::Rejoin;
-use tenure_core::store::{Intent, Planned, StepKind};
+use tenure_core::failover::store::{Intent, Planned, StepKind};
+use tenure_core::records::Rejoin;
 
 /// What the receipt will say about the instance.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,8 +4,9 @@
 //! then finds a replica with nothing to compare. Without the first result, the receipt would never
 //! say how the old primary returned.
 
-use tenure_core::store::Proof;
-use tenure_core::{Note, Rejoin};
+use tenure_core::failover::store::Proof;
+use tenure_core::records::Rejoin;
+use tenure_core::values::Note;
 
 use super::permit::RejoinPermit;
 

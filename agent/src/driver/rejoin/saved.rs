@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use tenure_client::store::WriteAccess;
-use tenure_core::{Epoch, ServiceName};
+use tenure_core::values::{Epoch, ServiceName};
 
 /// The default of the drivers' setting `saved_bytes_max`.
 pub const SAVED_BYTES_MAX: u64 = 1 << 30;

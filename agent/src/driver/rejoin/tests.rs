@@ -16,8 +16,8 @@
 
 use std::collections::BTreeSet;
 
-use tenure_core::store::{Planned, StepKind};
-use tenure_core::{Endpoint, Epoch};
+use tenure_core::failover::store::{Planned, StepKind};
+use tenure_core::values::{Endpoint, Epoch};
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! The sentences of a rejoin, which are the same for every store.
 
-use tenure_core::Rejoin;
-use tenure_core::wording::size;
+use tenure_core::records::Rejoin;
+use tenure_core::values::grammar::size;
 
 use super::evidence::{Coverage, OwnData, RejoinEvidence, RejoinMethod, SavedWrites};
 use super::permit::Comparison;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::de::value::Error;
 use serde::de::{DeserializeOwned, Error as _, Visitor};
 use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
-use tenure_core::{Endpoint, Period};
+use tenure_core::values::{Endpoint, Period};
 
 use super::{OnDiverged, ProcessSettings, SettingsError, Tls, TlsSettings, program, typed, within};
 use crate::driver::net::PortOwner;
@@ -176,7 +176,7 @@ pub enum OnRestart {
 
 #[cfg(test)]
 mod tests {
-    use tenure_core::ServiceName;
+    use tenure_core::values::ServiceName;
 
     use super::*;
 

@@ -14,7 +14,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use tenure_core::Period;
+use tenure_core::values::Period;
 
 /// Why the settings of a driver are invalid. The sentence names the key, the value and the right
 /// form. A retry cannot help.

@@ -259,7 +259,7 @@ impl TlsCheck {
             Some(..0) => "has expired".to_owned(),
             Some(days @ 0..WARNED_DAYS) => format!(
                 "expires within {}",
-                tenure_core::wording::counted(days + 1, "day")
+                tenure_core::values::grammar::counted(days + 1, "day")
             ),
             Some(_) | None => return,
         };

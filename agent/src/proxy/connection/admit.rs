@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use tenure_core::vouching::Trust;
-use tenure_core::{Endpoint, Epoch};
+use tenure_core::failover::vouching::Trust;
+use tenure_core::values::{Endpoint, Epoch};
 use tokio::time::timeout;
 
 use super::connect::Obstacle;

@@ -3,8 +3,9 @@
 use std::future::poll_fn;
 use std::time::Duration;
 
-use tenure_core::vouching::Discrepancy;
-use tenure_core::{Endpoint, InstanceRole};
+use tenure_core::failover::vouching::Discrepancy;
+use tenure_core::records::InstanceRole;
+use tenure_core::values::Endpoint;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Proxy;

@@ -9,11 +9,11 @@ use crate::{agent, agent_file::AgentFile, commands::check::Checked, exit::Comman
 use std::net::SocketAddr;
 use tenure_agent::driver::{InspectionFinding, PowerCutLoss};
 use tenure_client::ops::{DataLoss, Ops, values};
-use tenure_core::adoption::{AdoptionProgress, AdoptionStep};
-use tenure_core::{
-    Command, Mode, NodeName, Policy, PrimaryPolicy, Problem, RecordKind, ServiceName, Severity,
-    State, wording,
-};
+use tenure_core::health::adoption::{AdoptionProgress, AdoptionStep};
+use tenure_core::health::{Problem, Severity};
+use tenure_core::records::{Mode, Policy, PrimaryPolicy};
+use tenure_core::state::{Command, RecordKind, State};
+use tenure_core::values::{NodeName, ServiceName, grammar};
 
 pub(super) async fn hand_over(
     mut stores: Vec<Store>,
@@ -116,7 +116,7 @@ fn meaning(service: &ServiceName, policy: &PrimaryPolicy) -> String {
         Mode::Strict { acks } => format!(
             "{service} has mode={mode}. Once the replicas have caught up, each write waits for {}, so the loss of one \
              machine loses no acknowledged write.",
-            wording::counted(acks, "replica")
+            grammar::counted(acks, "replica")
         ),
     }
 }
@@ -372,7 +372,7 @@ fn addresses_without_proxy(store: &Store, proxy: SocketAddr) -> Option<String> {
         format!(
             "The database also answers at {}, and the proxy does not. If applications connect there, run `tenure adopt \
              --port {} --proxy 0.0.0.0:{}`.",
-            wording::listed(&Vec::from_iter(others)),
+            grammar::listed(&Vec::from_iter(others)),
             store.address.port(),
             proxy.port()
         )

@@ -14,11 +14,10 @@ use std::{
 };
 use tenure_agent::driver::process::pid;
 use tenure_client::Credentials;
-use tenure_core::{
-    DiskUsage, Millis, Problem, ServerId,
-    Severity::{self, Critical, Unknown},
-    wording::size,
-};
+use tenure_core::health::Severity::{self, Critical, Unknown};
+use tenure_core::health::{DiskUsage, Problem};
+use tenure_core::values::grammar::size;
+use tenure_core::values::{Millis, ServerId};
 use tenure_host::pinned::is_roots_alone;
 
 /// How deep the check of owners looks below the data directory. Deeper files are items, and may be

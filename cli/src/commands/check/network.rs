@@ -10,11 +10,9 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 use tenure_client::{Client, Error, RaftStatus, Target};
-use tenure_core::{
-    Endpoint, RecordKind,
-    Severity::{self, Critical, Unknown, Warning},
-    State,
-};
+use tenure_core::health::Severity::{self, Critical, Unknown, Warning};
+use tenure_core::state::{RecordKind, State};
+use tenure_core::values::Endpoint;
 use tokio::{
     net::TcpStream,
     time::{Instant, timeout},
@@ -160,7 +158,7 @@ async fn of_server(subject: &str, api: &str, answer: Result<ServerAnswer, Error>
             subject,
             format!(
                 "its clock differs from this machine's by {}. Run NTP on both machines",
-                tenure_core::Millis::from(skew)
+                tenure_core::values::Millis::from(skew)
             ),
         )),
         Ok(ServerAnswer { status, .. }) => {

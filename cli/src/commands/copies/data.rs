@@ -21,11 +21,9 @@ use std::{
 };
 use tenure_client::ops::OpsErrorKind;
 use tenure_copies::{Condition, Error, ErrorKind, Fetched, Gateway, LossConsent, ProtocolVersion};
-use tenure_core::{
-    NodeName, ServiceName,
-    copies::ItemName,
-    wording::{self, agreeing, counted, join, listed},
-};
+use tenure_core::copies::ItemName;
+use tenure_core::values::grammar::{self, agreeing, counted, join, listed};
+use tenure_core::values::{NodeName, ServiceName};
 
 /// A transfer that ends sooner shows no bar.
 const DRAW_EVERY: Duration = Duration::from_millis(200);
@@ -271,7 +269,7 @@ async fn put(
             Err(_) => bar.draw(
                 sent.load(Relaxed),
                 size,
-                &format!("of {} sent", wording::size(size)),
+                &format!("of {} sent", grammar::size(size)),
             ),
         }
     };
@@ -291,7 +289,7 @@ async fn get(
     let progress = move |done, size| {
         if drawn.elapsed() >= DRAW_EVERY {
             drawn = std::time::Instant::now();
-            bar.draw(done, size, &format!("of {} fetched", wording::size(size)));
+            bar.draw(done, size, &format!("of {} fetched", grammar::size(size)));
         }
     };
     let Fetched {
@@ -315,7 +313,7 @@ async fn get(
             "{} was fetched: version {}, {}",
             got.item,
             got.version,
-            wording::size(got.bytes)
+            grammar::size(got.bytes)
         ))
     };
     if !is_stdout {

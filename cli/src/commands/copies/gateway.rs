@@ -4,9 +4,9 @@
 use std::{path::PathBuf, time::Duration};
 use tenure_client::{Client, ops::OpsErrorKind};
 use tenure_copies::{Error, Gateway, ItemKind, KnownNodes, Written};
-use tenure_core::ServiceName;
 use tenure_core::copies::ItemName;
-use tenure_core::wording::{self, counted};
+use tenure_core::values::ServiceName;
+use tenure_core::values::grammar::{self, counted};
 use tokio::time::timeout;
 
 use super::Context;
@@ -99,7 +99,7 @@ pub(super) fn named(gateway: &Gateway, item: ItemName) -> Result<ItemName, Error
 }
 
 pub(super) fn stored(written: &Written, context: &Context) -> Result<Exit, CommandError> {
-    let size = wording::size(written.bytes);
+    let size = grammar::size(written.bytes);
     let text = format!(
         "{} is stored: version {}, {size}, {}",
         written.item,

@@ -9,10 +9,8 @@ use tenure_client::{
     copies::{RebalanceStatus, RepairStatus, StorageNodeSummary},
     ops::CopiesView,
 };
-use tenure_core::{
-    ServiceName,
-    wording::{self, agreeing, counted},
-};
+use tenure_core::values::ServiceName;
+use tenure_core::values::grammar::{self, agreeing, counted};
 
 pub(super) async fn run(
     service: Option<ServiceName>,
@@ -86,11 +84,11 @@ fn heading(status: &CopiesView) -> String {
     let name = &status.service;
     let summary = &status.summary;
     let items = counted(summary.items, "item");
-    let bytes = wording::size(summary.bytes);
+    let bytes = grammar::size(summary.bytes);
     let lacking = match summary.under_replicated {
         0 => "none is under-replicated".to_owned(),
         lacking => {
-            let missing = wording::size(summary.missing_bytes);
+            let missing = grammar::size(summary.missing_bytes);
             format!(
                 "{lacking} {} under-replicated, with {missing} left to copy",
                 agreeing(lacking, "is", "are")
@@ -107,11 +105,14 @@ fn heading(status: &CopiesView) -> String {
 fn running(repair: &RepairStatus) -> String {
     let mut text = format!("{} running", counted(repair.running, "transfer"));
     if repair.bytes_per_second > 0 {
-        let rate = wording::size(repair.bytes_per_second);
+        let rate = grammar::size(repair.bytes_per_second);
         text.push_str(&format!(", {rate}/s"));
     }
     if let Some(left) = repair.remaining {
-        text.push_str(&format!(", about {} left", tenure_core::Millis::from(left)));
+        text.push_str(&format!(
+            ", about {} left",
+            tenure_core::values::Millis::from(left)
+        ));
     }
     text
 }
@@ -121,7 +122,7 @@ fn repair(repair: &RepairStatus) -> Vec<String> {
     let mut lines = Vec::new();
     if repair.running > 0 || repair.items > 0 || repair.done > 0 {
         let done = counted(repair.done, "copy");
-        let bytes = wording::size(repair.done_bytes);
+        let bytes = grammar::size(repair.done_bytes);
         let running = running(repair);
         let failed = counted(repair.failed, "attempt");
         lines.push(format!(
@@ -164,7 +165,7 @@ fn rebalance(status: RebalanceStatus) -> String {
     } else {
         "is running"
     };
-    let bytes = wording::size(status.bytes);
+    let bytes = grammar::size(status.bytes);
     format!(
         "rebalancing {state}: {} of {} checked, {} to move ({bytes})",
         status.looked,
@@ -193,8 +194,8 @@ fn storage_nodes(out: Out, storage_nodes: &[StorageNodeSummary]) -> String {
             storage_node.weight.to_string(),
             storage_node.items.to_string(),
             storage_node.fresh.to_string(),
-            wording::size(storage_node.fresh_bytes),
-            dash(storage_node.free.map(wording::size)),
+            grammar::size(storage_node.fresh_bytes),
+            dash(storage_node.free.map(grammar::size)),
             format!("{} %", storage_node.load / 10),
         ]
     })

@@ -8,7 +8,8 @@ use crate::{
 };
 use clap::Subcommand;
 use tenure_copies::{Gateway, ItemKind, LeftRef, LoggedPush, RefChange, Undone, Written};
-use tenure_core::{copies::ItemName, wording};
+use tenure_core::copies::ItemName;
+use tenure_core::values::grammar;
 
 /// The commands that show and undo changes.
 #[derive(Debug, Subcommand)]
@@ -251,7 +252,7 @@ async fn show_trash(
                 [
                     trashed.item.to_string(),
                     trashed.version.to_string(),
-                    wording::size(trashed.bytes),
+                    grammar::size(trashed.bytes),
                     trashed.since.to_string(),
                     trashed.storage_nodes.join(", "),
                 ]

@@ -4,7 +4,7 @@
 use super::sentinel::{Monitored, Setup, UNKNOWN_HOST};
 use serde::Serialize;
 use std::{collections::BTreeSet, net::SocketAddr};
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 
 const API_PORT: usize = 7_400;
 const PLEDGE_PORT: usize = 7_421;

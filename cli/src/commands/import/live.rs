@@ -1,7 +1,7 @@
 //! Corrects what a file says by what the running Sentinels see.
 
 use super::sentinel::Setup;
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tenure_redis::{SentinelView, ask_sentinel};
 
 /// The Sentinels do not agree that a primary works, so no import is possible now.

@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
 };
-use tenure_core::{Endpoint, TextError};
+use tenure_core::values::{Endpoint, TextError};
 
 /// The arguments of each setting, by its name in lower case.
 pub(super) type Settings = BTreeMap<String, Vec<String>>;

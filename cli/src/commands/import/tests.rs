@@ -71,7 +71,7 @@ fn tenure_accepts_every_file() {
 
 #[test]
 fn the_live_sentinels_decide_which_instances_exist() {
-    let at = |text: &str, is_up| (tenure_core::Endpoint::new(text).unwrap(), is_up);
+    let at = |text: &str, is_up| (tenure_core::values::Endpoint::new(text).unwrap(), is_up);
     let mut view = tenure_redis::SentinelView {
         primary: at("10.0.0.11:6379", true),
         replicas: vec![at("10.0.0.12:6379", true), at("10.0.0.11:6380", false)],

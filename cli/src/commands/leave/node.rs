@@ -16,7 +16,8 @@ use tenure_agent::{
     driver::{Inspection, OperatorTools, helper::HelperConfig, machine::ReleasedServer},
 };
 use tenure_client::{ops::OpsErrorKind, store::WriteAccess};
-use tenure_core::{ServiceName, State};
+use tenure_core::state::State;
+use tenure_core::values::ServiceName;
 use tenure_host::{
     file_lock::FileLock,
     pinned::{Pinned, is_roots_alone},

@@ -10,9 +10,11 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use tenure_client::ReseedOptions;
 use tenure_client::ops::{InstanceData, Ops, OpsErrorKind};
-use tenure_core::decision::BlockerKind;
-use tenure_core::wording::listed;
-use tenure_core::{NodeName, NodeRef, Note, Policy, RecordKind, Service, ServiceName, State};
+use tenure_core::failover::decision::BlockerKind;
+use tenure_core::records::{NodeRef, Policy, Service};
+use tenure_core::state::{RecordKind, State};
+use tenure_core::values::grammar::listed;
+use tenure_core::values::{NodeName, Note, ServiceName};
 use tokio::time::{Instant, sleep};
 
 /// Whether the operator has agreed in this run.

@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 use tenure_client::access::{Invitation, TokenOptions};
 use tenure_client::ops::Ops;
 use tenure_core::access::AccessRole;
-use tenure_core::{Era, NodeName, ServerStatus, State};
+use tenure_core::records::ServerStatus;
+use tenure_core::state::State;
+use tenure_core::values::{Era, NodeName};
 
 /// How many servers a cluster needs to survive the loss of one.
 const SERVERS: usize = 3;

@@ -2,7 +2,10 @@
 
 use crate::output;
 use std::collections::BTreeSet;
-use tenure_core::{NodeName, State, access::Principal, wording::listed};
+use tenure_core::access::Principal;
+use tenure_core::state::State;
+use tenure_core::values::NodeName;
+use tenure_core::values::grammar::listed;
 use tenure_server::{Authenticity, NodeAnswer, RestorePlan, ServerAnswer};
 
 /// The most nodes that get a line each.

@@ -5,10 +5,12 @@ use crate::{exit::CommandError, output};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tenure_client::ops::Ops;
-use tenure_core::decision::Blocker;
-use tenure_core::recovery::{RecoveryNeeds, STALL_MAX};
-use tenure_core::wording::listed;
-use tenure_core::{Command, Epoch, Era, NodeName, Problem, Revision, ServiceName, State};
+use tenure_core::failover::decision::Blocker;
+use tenure_core::health::{Problem, RecoveryNeeds};
+use tenure_core::recovery::STALL_MAX;
+use tenure_core::state::{Command, State};
+use tenure_core::values::grammar::listed;
+use tenure_core::values::{Epoch, Era, NodeName, Revision, ServiceName};
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long the agents get to answer a restored server, and a roll call to end.

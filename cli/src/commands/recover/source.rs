@@ -6,7 +6,7 @@ use crate::{exit::CommandError, home::Home};
 use std::io::Write as _;
 use std::path::Path;
 use tenure_client::{Client, ops::topology};
-use tenure_core::{Era, NodeName};
+use tenure_core::values::{Era, NodeName};
 use tenure_server::{Backup, KeySource, RestorePlan, ServerConfig};
 
 /// Reads what is to be restored. `config` is that of this machine's server, from `file`.

@@ -4,7 +4,10 @@ use super::super::instance::position;
 use tenure_client::ops::{
     AssignmentView, InstanceView, NamedRecord, RecordView, node_name, values,
 };
-use tenure_core::{Automation, Note, Record, State, wording::until};
+use tenure_core::records::Automation;
+use tenure_core::state::{Record, State};
+use tenure_core::values::Note;
+use tenure_core::values::grammar::until;
 
 pub(super) fn sentence(state: &State, named: &NamedRecord, before: Option<&Record>) -> String {
     let what = match &named.record {

@@ -2,7 +2,7 @@ use super::*;
 use crate::Order;
 use futures_util::FutureExt;
 use std::sync::Arc;
-use tenure_core::StoredCopy;
+use tenure_core::copies::StoredCopy;
 
 fn order(item: &str, version: u64) -> CopyOrder {
     CopyOrder {

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
-use tenure_core::store::{
+use tenure_core::failover::Presence;
+use tenure_core::failover::store::{
     Acks, Attempt, Intent, Next, Planned, Precondition, PrimaryGoal, Repair, Repairs, StepKind,
     Upkeep, Withheld,
 };
-use tenure_core::{Endpoint, Epoch, Presence};
+use tenure_core::values::{Endpoint, Epoch};
 
 use super::*;
 
@@ -200,7 +201,7 @@ fn replica() -> Goal {
     Goal::Replica {
         epoch: Epoch(1),
         primary: Endpoint::new("primary:1").unwrap(),
-        kind: tenure_core::ReplicaKind::Member,
+        kind: tenure_core::failover::store::ReplicaKind::Member,
     }
 }
 

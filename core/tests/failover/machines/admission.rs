@@ -1,13 +1,11 @@
 //! Which steps of a plan may be taken: by their kind, maintenance, their preconditions and the
 //! journal.
 
-use tenure_core::{
-    Endpoint, Timestamp,
-    store::{
-        Admitted, Intent, Intents, Maintenance, Planned, Precondition, Repair, StepKind,
-        StoreVersion, Withheld,
-    },
+use tenure_core::failover::store::{
+    Admitted, Intent, Intents, Maintenance, Planned, Precondition, Repair, StepKind, StoreVersion,
+    Withheld,
 };
+use tenure_core::values::{Endpoint, Timestamp};
 
 const NOW: Timestamp = Timestamp(1);
 

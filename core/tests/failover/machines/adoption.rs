@@ -5,10 +5,12 @@ use super::controller::{Bench, answering, beat, idle, is_primary, message, servi
 use super::scene::{Scene, strict};
 use crate::failover::world::{Setup, service};
 use crate::fixture::{add_instance, add_node, join, node_name, set_primary};
-use tenure_core::{
-    Command, DesiredRole, Epoch, InstanceStatus, Millis, Mode, NodeId, NodeRef, Note, PrimaryState,
-    controller::{Blocker, ControllerInput, OperatorRequest},
-};
+use tenure_core::failover::controller::{ControllerInput, OperatorRequest};
+use tenure_core::failover::decision::Blocker;
+use tenure_core::failover::{DesiredRole, InstanceStatus, PrimaryState};
+use tenure_core::records::{Mode, NodeRef};
+use tenure_core::state::Command;
+use tenure_core::values::{Epoch, Millis, NodeId, Note};
 
 fn request(to: u64) -> OperatorRequest {
     OperatorRequest::Failover {
@@ -114,7 +116,7 @@ fn a_first_primary_that_is_named_before_its_agent_starts_gets_the_role() {
     for step in [set_primary(service().as_str(), 4, 0), join(4, 0)] {
         scene.bench.commit(step);
         let unjoined = ControllerInput::Heartbeat {
-            via: tenure_core::ServerId(1),
+            via: tenure_core::values::ServerId(1),
             member: crate::fixture::member(4, 0),
             beat: beat(7, 1, (5, 1), untold()),
         };
@@ -126,7 +128,7 @@ fn a_first_primary_that_is_named_before_its_agent_starts_gets_the_role() {
     }
     // The log must name its data first, and the acknowledgements for which its store waits.
     let mut found = untold();
-    found.report.facts.unmanaged = Some(tenure_core::Unmanaged {
+    found.report.facts.unmanaged = Some(tenure_core::records::Unmanaged {
         has_data: true,
         attached: 0,
         follows: false,
@@ -167,7 +169,7 @@ fn an_idle_report_of_a_primary_that_a_topology_has_named_proves_no_fence() {
 fn an_empty_instance_does_not_start_while_another_agent_is_silent() {
     let mut scene = Scene::elected(&strict().unassigned());
     let mut empty = untold();
-    empty.report.position = tenure_core::Position::Empty;
+    empty.report.position = tenure_core::values::Position::Empty;
     scene.statuses = [(1, empty.clone()), (2, empty.clone())].into();
     scene.run(1_200);
     let start = || OperatorRequest::Failover {

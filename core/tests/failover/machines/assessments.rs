@@ -4,12 +4,14 @@ use super::controller::{idle, member, position, serving};
 use super::scene::{Scene, exited, following, strict, with};
 use crate::failover::world::{Setup, service};
 use crate::fixture::set_primary;
-use tenure_core::{
-    Cause, DesiredRole, Directive, FenceProof, Health, InstanceStatus, Millis, Mode, Policy,
-    Presence, PrimaryPolicy, ProgramLease, ServerId, Severity,
-    controller::{Blocker, ControllerInput},
-    decision::{Activity, Evidence},
+use tenure_core::failover::controller::ControllerInput;
+use tenure_core::failover::decision::{Activity, Blocker};
+use tenure_core::failover::{DesiredRole, Directive, InstanceStatus, Presence};
+use tenure_core::health::Severity;
+use tenure_core::records::{
+    Cause, Evidence, FenceProof, Health, Mode, Policy, PrimaryPolicy, ProgramLease,
 };
+use tenure_core::values::{Millis, ServerId};
 
 /// Checks that a failover becomes due after exactly `span` milliseconds.
 #[track_caller]
@@ -266,13 +268,14 @@ fn a_restarted_primary_gets_no_further_epoch_for_being_stuck() {
         scene.settle();
         // The agent hears of the new epoch.
         restarted.presence = Presence::Running;
-        restarted.primary_state = tenure_core::PrimaryState::Idle(tenure_core::Epoch(2));
+        restarted.primary_state =
+            tenure_core::failover::PrimaryState::Idle(tenure_core::values::Epoch(2));
         scene.says(1, restarted.clone());
         scene.run(30_000);
     }
     let service = crate::failover::world::service();
     let assignment = scene.bench.state.state.assignment(&service).unwrap();
-    assert_eq!(assignment.epoch, tenure_core::Epoch(2));
+    assert_eq!(assignment.epoch, tenure_core::values::Epoch(2));
 }
 
 #[test]
@@ -302,13 +305,13 @@ fn a_primary_without_its_agent_is_critical_only_if_no_replica_can_confirm_its_wr
     }
 }
 
-fn start_on_n1(accept_loss: bool) -> tenure_core::controller::OperatorRequest {
-    tenure_core::controller::OperatorRequest::Failover {
+fn start_on_n1(accept_loss: bool) -> tenure_core::failover::controller::OperatorRequest {
+    tenure_core::failover::controller::OperatorRequest::Failover {
         service: crate::failover::world::service(),
-        to: Some(tenure_core::NodeId(1).into()),
+        to: Some(tenure_core::values::NodeId(1).into()),
         accept_loss,
         fenced: false,
-        reason: tenure_core::Note::default(),
+        reason: tenure_core::values::Note::default(),
     }
 }
 
@@ -316,14 +319,19 @@ fn start_on_n1(accept_loss: bool) -> tenure_core::controller::OperatorRequest {
 fn a_first_primary_is_blocked_until_its_instance_is_registered() {
     let mut scene = Scene::elected(&strict().unassigned());
     scene.says(1, following());
-    let (service, node) = (crate::failover::world::service(), tenure_core::NodeId(1));
+    let (service, node) = (
+        crate::failover::world::service(),
+        tenure_core::values::NodeId(1),
+    );
     let instance = scene.bench.state.state.instance(&service, node);
     let expected = instance.expect("the instance exists").modified;
-    scene.bench.commit(tenure_core::Command::RemoveInstance {
-        service,
-        node: node.into(),
-        expected,
-    });
+    scene
+        .bench
+        .commit(tenure_core::state::Command::RemoveInstance {
+            service,
+            node: node.into(),
+            expected,
+        });
     assert!(matches!(
         scene.ask(start_on_n1(false)),
         Some(Blocker::NoInstance { .. })
@@ -455,7 +463,7 @@ fn a_primary_whose_grants_come_late_is_said_to_need_its_pledges() {
         scene.bench.pass(round_trip - 20);
         scene.run(20);
         let bench = &scene.bench;
-        let lost = tenure_core::NodeId(2);
+        let lost = tenure_core::values::NodeId(2);
         let forecasts = bench.controller.what_if_lost(
             bench.now,
             bench.wall,
@@ -472,7 +480,7 @@ fn a_primary_whose_grants_come_late_is_said_to_need_its_pledges() {
 
 #[test]
 fn a_first_primary_waits_for_the_replicas_that_somebody_has_attached_to_it() {
-    let unmanaged = |attached, follows| tenure_core::Unmanaged {
+    let unmanaged = |attached, follows| tenure_core::records::Unmanaged {
         waits_for: 0,
         has_data: true,
         attached,
@@ -514,14 +522,16 @@ fn the_primary_of_a_leaving_service_is_replaced_only_by_an_operator_who_vouches_
         let mut scene = Scene::steady(&strict());
         scene
             .bench
-            .commit(tenure_core::Command::OrderToLeave { service: service() });
-        let refusal = scene.ask(tenure_core::controller::OperatorRequest::Failover {
-            service: service(),
-            to: None,
-            accept_loss: false,
-            fenced,
-            reason: tenure_core::Note::default(),
-        });
+            .commit(tenure_core::state::Command::OrderToLeave { service: service() });
+        let refusal = scene.ask(
+            tenure_core::failover::controller::OperatorRequest::Failover {
+                service: service(),
+                to: None,
+                accept_loss: false,
+                fenced,
+                reason: tenure_core::values::Note::default(),
+            },
+        );
         assert_eq!(refusal.is_none(), fenced, "{refusal:?}");
     }
 }

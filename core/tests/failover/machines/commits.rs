@@ -3,12 +3,12 @@
 use super::controller::{granted, idle, is_primary, serving};
 use super::scene::{Scene, exited, strict};
 use crate::failover::world::{Setup, service};
-use tenure_core::{
-    Cause, Command, DesiredRole, InstanceStatus, Millis, Mode, Outcome, Policy, Presence, Reject,
-    RejectCode,
-    controller::{Blocker, ControllerInput, ControllerOutput},
-    decision::{Activity, Notice},
-};
+use tenure_core::failover::controller::{ControllerInput, ControllerOutput};
+use tenure_core::failover::decision::{Activity, Blocker, Notice};
+use tenure_core::failover::{DesiredRole, InstanceStatus, Presence};
+use tenure_core::records::{Cause, Mode, Policy};
+use tenure_core::state::{Command, Outcome, Reject, RejectCode};
+use tenure_core::values::Millis;
 
 /// n1 has exited, and the leader has proposed n2.
 fn proposed() -> Scene {
@@ -101,13 +101,15 @@ fn the_entry_that_voids_a_promotion_is_repeated_until_the_state_shows_it() {
 fn a_void_promotion_without_a_survey_is_not_proposed_again() {
     let mut scene = Scene::elected(&strict().unassigned());
     scene.says(1, super::controller::unused());
-    scene.ask(tenure_core::controller::OperatorRequest::Failover {
-        service: service(),
-        to: Some(crate::fixture::id(1)),
-        accept_loss: false,
-        fenced: false,
-        reason: tenure_core::Note::default(),
-    });
+    scene.ask(
+        tenure_core::failover::controller::OperatorRequest::Failover {
+            service: service(),
+            to: Some(crate::fixture::id(1)),
+            accept_loss: false,
+            fenced: false,
+            reason: tenure_core::values::Note::default(),
+        },
+    );
     scene.bench.commit(Command::VoidProposals {
         service: service(),
         expected: scene.bench.state.assignment().modified,

@@ -2,11 +2,16 @@
 
 use crate::failover::world::{Setup, World, service};
 use std::collections::BTreeSet;
-use tenure_core::{
-    Command, DesiredRole, Directive, Endpoint, Epoch, Grant, Health, Heartbeat, Incarnation,
-    InstanceRole, InstanceStatus, Member, Millis, Mode, Moment, NodeId, Outcome, Position,
-    Presence, PrimaryState, Report, ServerId, Surveyed, Timestamp,
-    controller::{Controller, ControllerInput, ControllerOutput, ServerContext},
+use tenure_core::failover::controller::{
+    Controller, ControllerInput, ControllerOutput, ServerContext,
+};
+use tenure_core::failover::{
+    DesiredRole, Directive, Grant, Heartbeat, InstanceStatus, Presence, PrimaryState, Surveyed,
+};
+use tenure_core::records::{Health, InstanceRole, Mode, Report};
+use tenure_core::state::{Command, Outcome};
+use tenure_core::values::{
+    Endpoint, Epoch, Incarnation, Member, Millis, Moment, NodeId, Position, ServerId, Timestamp,
 };
 
 pub struct Bench {
@@ -228,7 +233,7 @@ pub fn unused() -> InstanceStatus {
 
 pub fn position(offset: u64) -> Position {
     Position::at(
-        tenure_core::HistoryId::new("h1").expect("a short name"),
+        tenure_core::values::HistoryId::new("h1").expect("a short name"),
         offset,
     )
 }
@@ -250,7 +255,7 @@ pub fn idle() -> InstanceStatus {
         linked: false,
         data: Some(crate::fixture::DATA),
         stalled: Millis(0),
-        writes: tenure_core::Writes::Confirmed,
+        writes: tenure_core::failover::Writes::Confirmed,
         sees_primary: None,
         reaches: None,
         rebuild: None,

@@ -2,9 +2,11 @@
 
 use super::storage_nodes::{Bench, item, redis, report, service, stored, sum};
 use std::collections::BTreeSet;
-use tenure_core::copies::{CopiesCommand, CopyState, ItemName};
-use tenure_core::decision::Notice;
-use tenure_core::{CopyOrder, OrderKind, OrderProgress, OrderReport, Presence};
+use tenure_core::copies::{
+    CopiesCommand, CopyOrder, CopyState, ItemName, OrderKind, OrderProgress, OrderReport,
+};
+use tenure_core::failover::Presence;
+use tenure_core::failover::decision::Notice;
 
 #[test]
 fn storage_nodes_are_declared_lost_together_and_only_while_other_servers_listen() {
@@ -242,7 +244,7 @@ fn the_copies_on_a_replaced_disk_no_longer_count() {
     bench.pass(2_000, &[1, 2, 3, 4, 5]);
     assert_eq!(bench.lacking(), 0);
     let catalog = bench.state.catalog(&service()).expect("the catalog exists");
-    let stored = catalog.items_on(tenure_core::NodeId(1)).len() as u64;
+    let stored = catalog.items_on(tenure_core::values::NodeId(1)).len() as u64;
     assert!(stored > 0);
     bench.directory = 2;
     bench.pass(2_000, &[1]);

@@ -4,12 +4,11 @@
 use super::member::{
     Bench, one, other, pause_of, primary, proof, replica, requests, running, standby, surveyed,
 };
-use tenure_core::store::Acks;
-use tenure_core::{
-    DesiredRole, Directive, Epoch, Grant, InstanceRole, Millis, Presence,
-    agent::{AgentInput, AgentOutput},
-    store::{Observation, Observed},
-};
+use tenure_core::failover::agent::{AgentInput, AgentOutput};
+use tenure_core::failover::store::{Acks, Observation, Observed};
+use tenure_core::failover::{DesiredRole, Directive, Grant, Presence};
+use tenure_core::records::InstanceRole;
+use tenure_core::values::{Epoch, Millis};
 
 fn serving() -> Bench {
     let mut bench = Bench::new();

@@ -4,7 +4,9 @@
 use super::member::{
     Bench, followed_by, members_of, one, primary, proof, replica, requests, running, unknown,
 };
-use tenure_core::{DesiredRole, Directive, Endpoint, NodeId, store::Observed};
+use tenure_core::failover::store::Observed;
+use tenure_core::failover::{DesiredRole, Directive};
+use tenure_core::values::{Endpoint, NodeId};
 
 const TIMED_OUT: &str = "not answered; it may have been done";
 
@@ -53,7 +55,7 @@ fn a_replica_follows_its_primary_to_a_new_endpoint() {
     let wanted = DesiredRole::Replica {
         primary: NodeId(2),
         endpoint: moved(),
-        kind: tenure_core::ReplicaKind::Member,
+        kind: tenure_core::failover::store::ReplicaKind::Member,
     };
     let directive = Directive {
         wanted,

@@ -4,10 +4,11 @@ use super::controller::{Bench, beat, idle, serving};
 use super::scene::{Scene, strict};
 use crate::failover::world::service;
 use crate::fixture;
-use tenure_core::{
-    Command, Era, Heartbeat, MembershipRecord, Millis, Policy, Revision, ServiceKind,
-    recovery::LeaderContact,
-};
+use tenure_core::failover::Heartbeat;
+use tenure_core::records::{MembershipRecord, Policy, ServiceKind};
+use tenure_core::recovery::LeaderContact;
+use tenure_core::state::Command;
+use tenure_core::values::{Era, Millis, Revision};
 
 /// A leader of peers, so no service needs a roll call.
 fn of_peers() -> Bench {
@@ -20,7 +21,7 @@ pub fn enter_next_era(bench: &mut Bench) {
     bench.commit(Command::BeginEra {
         succeeds: Era(0),
         above: Era(0),
-        primaries: tenure_core::recovery::PrimariesKnownTo::Agents,
+        primaries: tenure_core::records::PrimariesKnownTo::Agents,
     });
     bench.commit(Command::TakeOver { era: Era(1) });
     bench.quorum();

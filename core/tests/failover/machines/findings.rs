@@ -4,13 +4,14 @@ use super::controller::{beat, serving};
 use super::scene::{Scene, exited, following, strict};
 use crate::failover::world::{Setup, service};
 use crate::fixture::{id, note, set_lifecycle};
-use tenure_core::{
-    Cause, Command, Fault, FaultKind, InstanceRole, Lifecycle, Millis, Mode, NodeId, PinKind,
-    Problem, ProxyStatus, Severity,
-    controller::{ControllerInput, ControllerOutput, Hearing},
-    decision::{Activity, Notice},
-    summary::Survival,
-};
+use tenure_core::failover::controller::{ControllerInput, ControllerOutput, Hearing};
+use tenure_core::failover::decision::{Activity, Notice};
+use tenure_core::failover::{Fault, FaultKind, ProxyStatus};
+use tenure_core::health::summary::Survival;
+use tenure_core::health::{Problem, Severity};
+use tenure_core::records::{Cause, InstanceRole, Lifecycle, Mode, PinKind};
+use tenure_core::state::Command;
+use tenure_core::values::{Millis, NodeId};
 
 #[test]
 fn a_lost_node_is_announced_after_a_quarter_of_its_time_away_unless_it_is_pinned() {
@@ -197,7 +198,7 @@ fn a_forecast_counts_the_loss_itself_towards_a_storm_but_no_node_that_said_goodb
 #[test]
 fn a_proxy_is_not_blamed_while_the_writes_of_its_primary_fail() {
     let mut scene = Scene::steady(&strict());
-    scene.statuses.get_mut(&1).unwrap().writes = tenure_core::Writes::Failing;
+    scene.statuses.get_mut(&1).unwrap().writes = tenure_core::failover::Writes::Failing;
     scene.run(3_100);
     let mut bench = scene.bench;
     let mut heartbeat = beat(7, 1_000, (5, u64::MAX), following());

@@ -5,12 +5,11 @@ use super::member::{
     running, standby,
 };
 use crate::failover::world::service;
-use tenure_core::{
-    CopyOrder, DesiredRole, Directive, Epoch, Millis, OrderKind, PrimaryState,
-    agent::{AgentInput, AgentOutput},
-    copies::ItemName,
-    store::Observed,
-};
+use tenure_core::copies::{CopyOrder, ItemName, OrderKind};
+use tenure_core::failover::agent::{AgentInput, AgentOutput};
+use tenure_core::failover::store::Observed;
+use tenure_core::failover::{DesiredRole, Directive, PrimaryState};
+use tenure_core::values::{Epoch, Millis};
 
 #[test]
 fn a_lease_counts_from_when_the_heartbeat_was_sent() {
@@ -62,7 +61,7 @@ fn a_grant_to_another_incarnation_or_session_is_void() {
     let mut of_life = bench.grant(answers, primary(1));
     of_life.member.incarnation.0 += 1;
     for grant in [of_session, of_life] {
-        let out = bench.tell(tenure_core::agent::AgentInput::Granted(grant));
+        let out = bench.tell(tenure_core::failover::agent::AgentInput::Granted(grant));
         assert_eq!(requests(&out), []);
     }
 }
@@ -74,7 +73,7 @@ fn a_grant_of_an_earlier_term_or_number_is_void() {
     let answers = bench.beats();
     let earlier = bench.grant(answers, primary(1));
     bench.granted(answers, standby(1));
-    let out = bench.tell(tenure_core::agent::AgentInput::Granted(earlier));
+    let out = bench.tell(tenure_core::failover::agent::AgentInput::Granted(earlier));
     assert_eq!(requests(&out), [], "an earlier number");
     bench.term = 2;
     bench.granted(answers, standby(1));
@@ -118,7 +117,7 @@ fn a_grant_from_before_an_idle_report_is_void() {
         bench.status().primary_state,
         PrimaryState::Idle(_)
     ));
-    let out = bench.tell(tenure_core::agent::AgentInput::Granted(late));
+    let out = bench.tell(tenure_core::failover::agent::AgentInput::Granted(late));
     assert_eq!(requests(&out), []);
     assert_eq!(bench.believes(), None);
     let idle = bench.beats();
@@ -163,7 +162,7 @@ fn a_grant_without_a_lease_neither_shortens_nor_extends_the_lease() {
     let answers = bench.beat().sequence;
     let mut grant = bench.grant(answers, primary(1));
     grant.lease = Millis(0);
-    bench.tell(tenure_core::agent::AgentInput::Granted(grant));
+    bench.tell(tenure_core::failover::agent::AgentInput::Granted(grant));
     bench.now = sent.after(Millis(999));
     assert_eq!(bench.believes(), Some(1));
     bench.now = sent.after(Millis(1_001));

@@ -4,10 +4,10 @@ use super::controller::{Bench, beat, idle, member, serving};
 use super::scene::{Scene, exited, following, strict};
 use crate::failover::world::service;
 use crate::fixture::{self, add_node, join, report};
-use tenure_core::{
-    Command, Millis, Policy, Report, ServerId, ServiceKind,
-    controller::{ControllerInput, Hearing},
-};
+use tenure_core::failover::controller::{ControllerInput, Hearing};
+use tenure_core::records::{Policy, Report, ServiceKind};
+use tenure_core::state::Command;
+use tenure_core::values::{Millis, ServerId};
 
 fn admits(bench: &mut Bench, command: &Command) -> bool {
     let (now, wall, state) = (bench.now, bench.wall, &bench.state.state);
@@ -82,7 +82,7 @@ fn a_removed_node_is_no_longer_listed() {
     without_instances.statuses.clear();
     bench.beat(4, without_instances);
     assert_eq!(hearing_after(&bench, 0).len(), 1);
-    let expected = bench.state.state.nodes()[&tenure_core::NodeId(4)].modified;
+    let expected = bench.state.state.nodes()[&tenure_core::values::NodeId(4)].modified;
     bench.commit(fixture::remove_node(4, expected));
     assert_eq!(hearing_after(&bench, 0), []);
 }

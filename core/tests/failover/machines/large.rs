@@ -4,11 +4,12 @@ use super::controller::{Bench, beat, granted, member, position, serving};
 use super::scene::{Scene, exited, following, strict};
 use crate::failover::world::{Setup, policy, service};
 use crate::fixture::{add_node, add_service, set_lifecycle};
-use tenure_core::controller::ControllerInput;
-use tenure_core::{
-    Command, Completeness, Heartbeat, InstanceStatus, Lifecycle, Millis, Mode, NodeId, Policy,
-    ServerId, ServiceKind, ServiceName, Surveyed, decision::Activity,
-};
+use tenure_core::failover::controller::ControllerInput;
+use tenure_core::failover::decision::Activity;
+use tenure_core::failover::{Heartbeat, InstanceStatus, Surveyed};
+use tenure_core::records::{Completeness, Lifecycle, Mode, Policy, ServiceKind};
+use tenure_core::state::Command;
+use tenure_core::values::{Millis, NodeId, ServerId, ServiceName};
 
 /// Commits the commands in large batches, because the bench checks the whole state after each
 /// entry.

@@ -2,8 +2,9 @@
 
 use super::controller::{answering, beat, idle};
 use super::leader::{heard, request, survey_id};
-use tenure_core::controller::{ControllerInput, ControllerOutput, Moved};
-use tenure_core::{Command, Epoch, NodeId};
+use tenure_core::failover::controller::{ControllerInput, ControllerOutput, Moved};
+use tenure_core::state::Command;
+use tenure_core::values::{Epoch, NodeId};
 
 /// The replica is slow because its driver still waits for the dead primary.
 #[test]

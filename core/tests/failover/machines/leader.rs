@@ -2,10 +2,9 @@
 
 use super::controller::{Bench, answering, beat, idle, is_primary, message, serving};
 use crate::failover::world::service;
-use tenure_core::{
-    DesiredRole, InstanceStatus, Millis, Moment, NodeId, Note, Position, Presence, PrimaryState,
-    controller::{ControllerInput, ControllerOutput, OperatorRequest},
-};
+use tenure_core::failover::controller::{ControllerInput, ControllerOutput, OperatorRequest};
+use tenure_core::failover::{DesiredRole, InstanceStatus, Presence, PrimaryState};
+use tenure_core::values::{Millis, Moment, NodeId, Note, Position};
 
 #[test]
 fn a_leader_without_a_fresh_quorum_grants_and_revokes_nothing() {
@@ -234,8 +233,12 @@ fn a_position_from_before_the_primary_confirmed_is_ignored() {
     bench.tell(ControllerInput::Follow);
     bench.lead();
     bench.pass(20);
-    let at =
-        |history: &str, offset| Position::at(tenure_core::HistoryId::new(history).unwrap(), offset);
+    let at = |history: &str, offset| {
+        Position::at(
+            tenure_core::values::HistoryId::new(history).unwrap(),
+            offset,
+        )
+    };
     let mut unconfirmed = serving(1);
     unconfirmed.report.role = None;
     unconfirmed.report.position = at("old", 10);

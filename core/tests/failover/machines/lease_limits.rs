@@ -3,11 +3,10 @@
 use super::controller::{beat, serving};
 use super::scene::{Scene, following, strict};
 use crate::failover::world::{Setup, policy};
-use tenure_core::{
-    Millis, Mode, Moment, PrimaryPolicy,
-    controller::{Blocker, ControllerInput},
-    decision::Activity,
-};
+use tenure_core::failover::controller::ControllerInput;
+use tenure_core::failover::decision::{Activity, Blocker};
+use tenure_core::records::{Mode, PrimaryPolicy};
+use tenure_core::values::{Millis, Moment};
 
 fn limited() -> Scene {
     let policy = PrimaryPolicy {

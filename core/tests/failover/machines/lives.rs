@@ -2,10 +2,10 @@
 
 use super::controller::{Bench, answering, beat, idle, message, serving};
 use crate::failover::world::service;
-use tenure_core::{
-    Command, Incarnation, NodeId, NodeRef, Note,
-    controller::{ControllerInput, OperatorRequest},
-};
+use tenure_core::failover::controller::{ControllerInput, OperatorRequest};
+use tenure_core::records::NodeRef;
+use tenure_core::state::Command;
+use tenure_core::values::{Incarnation, NodeId, Note};
 
 /// A leader that hears all three nodes and has surveyed n2 and n3. Also returns the survey id.
 fn surveyed() -> (Bench, u64) {

@@ -3,7 +3,8 @@
 use super::controller::serving;
 use super::scene::{Scene, exited};
 use crate::failover::world::Setup;
-use tenure_core::{Ancestor, Completeness, Health, HistoryId, Mode, Position};
+use tenure_core::records::{Completeness, Health, Mode};
+use tenure_core::values::{Ancestor, HistoryId, Position};
 
 fn history(name: &str) -> HistoryId {
     HistoryId::new(name).expect("a short name")

@@ -2,12 +2,12 @@
 
 use super::member::{FULL_FENCE, SESSION, member, proof, requests, running};
 use std::collections::BTreeMap;
-use tenure_core::store::Acks;
-use tenure_core::{
-    ControlLoss, DesiredRole, Directive, Endpoint, Epoch, Grant, Health, Incarnation, Millis,
-    Moment, NodeId, Pledger, ServerId, ServiceName,
-    agent::{Agent, AgentInput, AgentOutput, Start},
-    store::{Conclusion, Observation, Observed, Reporter},
+use tenure_core::failover::agent::{Agent, AgentInput, AgentOutput, Start};
+use tenure_core::failover::store::{Acks, Conclusion, Observation, Observed, Reporter};
+use tenure_core::failover::{DesiredRole, Directive, Grant, Pledger};
+use tenure_core::records::{ControlLoss, Health};
+use tenure_core::values::{
+    Endpoint, Epoch, Incarnation, Millis, Moment, NodeId, ServerId, ServiceName,
 };
 
 fn service(at: usize) -> ServiceName {
@@ -83,7 +83,7 @@ fn grant(services: usize, number: u64, answers: u64) -> Grant {
             DesiredRole::Replica {
                 primary: NodeId(2),
                 endpoint: endpoint.clone(),
-                kind: tenure_core::ReplicaKind::Member,
+                kind: tenure_core::failover::store::ReplicaKind::Member,
             }
         };
         Directive {
@@ -104,7 +104,7 @@ fn grant(services: usize, number: u64, answers: u64) -> Grant {
     };
     Grant {
         server: ServerId(1),
-        high_water_mark: tenure_core::HighWaterMark {
+        high_water_mark: tenure_core::recovery::HighWaterMark {
             term: 1,
             ..Default::default()
         },
@@ -117,7 +117,7 @@ fn grant(services: usize, number: u64, answers: u64) -> Grant {
         drift_permille: 10,
         control_loss: ControlLoss::Pledge,
         pledge_max: Millis(0),
-        lifecycle: tenure_core::Lifecycle::Active,
+        lifecycle: tenure_core::records::Lifecycle::Active,
         directives: (0..services).map(directive).collect(),
     }
 }

@@ -2,16 +2,17 @@
 
 use crate::failover::world::service;
 use std::collections::BTreeMap;
-use tenure_core::store::Acks;
-use tenure_core::{
-    ControlLoss, DesiredRole, Directive, Endpoint, Epoch, Grant, Health, Heartbeat, Incarnation,
-    InstanceStatus, Member, Millis, Moment, NodeId, PledgeRequest, Pledger, Position, Presence,
-    ServerId,
-    agent::{Agent, AgentInput, AgentOutput, PersistentState, Start},
-    store::{
-        Aspect, Conclusion, FenceKind, Goal, Observation, Observed, Proof, Reporter, RequestError,
-        StoreRequest,
-    },
+use tenure_core::failover::agent::{Agent, AgentInput, AgentOutput, PersistentState, Start};
+use tenure_core::failover::store::{
+    Acks, Aspect, Conclusion, FenceKind, Goal, Observation, Observed, Proof, Reporter,
+    RequestError, StoreRequest,
+};
+use tenure_core::failover::{
+    DesiredRole, Directive, Grant, Heartbeat, InstanceStatus, PledgeRequest, Pledger, Presence,
+};
+use tenure_core::records::{ControlLoss, Health};
+use tenure_core::values::{
+    Endpoint, Epoch, Incarnation, Member, Millis, Moment, NodeId, Position, ServerId,
 };
 
 pub const SESSION: u64 = 7;
@@ -183,7 +184,7 @@ impl Bench {
         self.number += 1;
         Grant {
             server: ServerId(1),
-            high_water_mark: tenure_core::HighWaterMark {
+            high_water_mark: tenure_core::recovery::HighWaterMark {
                 term: self.term,
                 ..Default::default()
             },
@@ -196,7 +197,7 @@ impl Bench {
             drift_permille: 10,
             control_loss: ControlLoss::Pledge,
             pledge_max: Millis(0),
-            lifecycle: tenure_core::Lifecycle::Active,
+            lifecycle: tenure_core::records::Lifecycle::Active,
             directives: vec![directive],
         }
     }
@@ -301,7 +302,7 @@ pub fn running(run: u64, role: Observed) -> Observation {
 }
 
 pub fn unknown(why: &str) -> RequestError {
-    RequestError::Unknown(tenure_core::Note::truncated(why))
+    RequestError::Unknown(tenure_core::values::Note::truncated(why))
 }
 
 /// The proof of a store that cannot tell its position.
@@ -390,7 +391,7 @@ pub fn replica(epoch: u64) -> Directive {
     let wanted = DesiredRole::Replica {
         primary: NodeId(2),
         endpoint: endpoint("n2"),
-        kind: tenure_core::ReplicaKind::Member,
+        kind: tenure_core::failover::store::ReplicaKind::Member,
     };
     directive(epoch, wanted)
 }

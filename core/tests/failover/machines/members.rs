@@ -5,11 +5,11 @@ use super::controller::{Bench, beat, idle, position, serving};
 use super::scene::{Scene, exited, strict};
 use crate::failover::world::service;
 use std::collections::BTreeSet;
-use tenure_core::{
-    Command, Directive, Epoch, Health, HistoryId, InstanceRole, InstanceStatus, Millis, NodeId,
-    Outcome, Policy, Position, PrimaryPolicy, RebuildAnswer, Surveyed,
-    controller::{ControllerInput, OperatorRequest},
-};
+use tenure_core::failover::controller::{ControllerInput, OperatorRequest};
+use tenure_core::failover::{Directive, InstanceStatus, RebuildAnswer, Surveyed};
+use tenure_core::records::{Health, InstanceRole, Policy, PrimaryPolicy};
+use tenure_core::state::{Command, Outcome};
+use tenure_core::values::{Epoch, HistoryId, Millis, NodeId, Position};
 
 fn nodes(of: &[u64]) -> BTreeSet<NodeId> {
     of.iter().copied().map(NodeId).collect()

@@ -5,10 +5,12 @@ use super::scene::{Scene, exited, following, strict};
 use crate::failover::world::{Setup, policy};
 use crate::promotions::nodes;
 use std::collections::BTreeSet;
-use tenure_core::{
-    AckControl, Command, Completeness, InstanceStatus, MemoryLimit, Mode, NodeId, OptOut,
-    PrimaryPolicy, decision::Evidence,
+use tenure_core::failover::InstanceStatus;
+use tenure_core::records::{
+    AckControl, Completeness, Evidence, MemoryLimit, Mode, OptOut, PrimaryPolicy,
 };
+use tenure_core::state::Command;
+use tenure_core::values::NodeId;
 
 fn opted_out(ack_control: AckControl) -> InstanceStatus {
     let mut status = following();
@@ -39,7 +41,7 @@ fn an_interim_primary_must_refuse_lone_writes_have_the_memory_and_have_only_opte
     let able = opted_out(AckControl::RefusesWrites);
     let mut delayed = following();
     delayed.report.facts.ack_control = Some(AckControl::RefusesWrites);
-    delayed.report.facts.opt_out = Some(OptOut::Delayed(tenure_core::Millis(1_000)));
+    delayed.report.facts.opt_out = Some(OptOut::Delayed(tenure_core::values::Millis(1_000)));
     for (status, bytes, takes_over) in [
         (able.clone(), 1_000, true),
         (able, 999, false),
@@ -57,7 +59,7 @@ fn an_interim_primary_must_refuse_lone_writes_have_the_memory_and_have_only_opte
 /// An instance that must not serve is no price to pay for a smaller loss.
 #[test]
 fn an_interim_primary_needs_a_proof_even_if_the_policy_allows_some_loss() {
-    let tenure_core::Policy::Primary(bounded) = crate::fixture::bounded() else {
+    let tenure_core::records::Policy::Primary(bounded) = crate::fixture::bounded() else {
         unreachable!("it has a primary");
     };
     let policy = PrimaryPolicy {
@@ -67,7 +69,7 @@ fn an_interim_primary_needs_a_proof_even_if_the_policy_allows_some_loss() {
     let mut scene = Scene::elected(&Setup::of(1, 4, policy));
     scene.set_members(&[1, 2, 3, 4], &[]);
     let mut delayed = following();
-    delayed.report.facts.opt_out = Some(OptOut::Delayed(tenure_core::Millis(1_000)));
+    delayed.report.facts.opt_out = Some(OptOut::Delayed(tenure_core::values::Millis(1_000)));
     for (node, mut status, offset) in [
         (1, super::controller::serving(1), 1 << 40),
         (3, opted_out(AckControl::RefusesWrites), (1 << 40) - 1),
@@ -94,7 +96,7 @@ fn a_restarted_primary_with_all_its_data_comes_before_an_interim_primary() {
         scene.says(
             1,
             InstanceStatus {
-                presence: tenure_core::Presence::Exited,
+                presence: tenure_core::failover::Presence::Exited,
 
                 ..idle()
             },
@@ -148,7 +150,7 @@ fn a_reader_goes_on_following_while_its_primary_is_idle_but_does_not_begin_to() 
         reader.report.role = role;
         let wanted = scene.says(3, reader).wanted;
         assert_eq!(
-            matches!(wanted, tenure_core::DesiredRole::Replica { .. }),
+            matches!(wanted, tenure_core::failover::DesiredRole::Replica { .. }),
             follows
         );
     }

@@ -5,16 +5,14 @@ use super::member::{
     running, standby, surveyed, unknown,
 };
 use std::collections::BTreeSet;
-use tenure_core::store::Acks;
-use tenure_core::{
-    DesiredRole, Directive, Epoch, Lifecycle, Millis, NodeId, Note, Position, PrimaryState,
-    Timestamp,
-    agent::AgentInput,
-    store::{
-        Aspect, Attempt, Intents, Next, Observation, Observed, Planned, Proof, Repair,
-        RequestError, StepKind, StoreRequest, in_one_step,
-    },
+use tenure_core::failover::agent::AgentInput;
+use tenure_core::failover::store::{
+    Acks, Aspect, Attempt, Intents, Next, Observation, Observed, Planned, Proof, Repair,
+    RequestError, StepKind, StoreRequest, in_one_step,
 };
+use tenure_core::failover::{DesiredRole, Directive, PrimaryState};
+use tenure_core::records::Lifecycle;
+use tenure_core::values::{Epoch, Millis, NodeId, Note, Position, Timestamp};
 
 const DOWN: Observed = Observed::Following { linked: false };
 
@@ -247,7 +245,7 @@ fn only_the_data_that_the_log_names_are_promoted() {
         } else {
             crate::fixture::OTHER_DATA
         };
-        let membership_record = Some(tenure_core::MembershipRecord {
+        let membership_record = Some(tenure_core::records::MembershipRecord {
             primary: Some(super::member::member()),
             epoch: Epoch(2),
             identities: [(NodeId(1), named)].into(),

@@ -5,11 +5,13 @@ use super::member::{
     surveyed, unknown,
 };
 use crate::failover::world::service;
-use tenure_core::{
-    ControlLoss, DesiredRole, Directive, Incarnation, Member, Millis, Moment, NodeId, ServiceName,
-    agent::{Agent, AgentInput, AgentOutput, PersistentRules, PersistentState, Start},
-    store::Observed,
+use tenure_core::failover::agent::{
+    Agent, AgentInput, AgentOutput, PersistentRules, PersistentState, Start,
 };
+use tenure_core::failover::store::Observed;
+use tenure_core::failover::{DesiredRole, Directive};
+use tenure_core::records::ControlLoss;
+use tenure_core::values::{Incarnation, Member, Millis, Moment, NodeId, ServiceName};
 
 /// The pledge requests among the outputs: request id and node.
 fn asked(out: &[AgentOutput]) -> Vec<(u64, NodeId)> {
@@ -512,7 +514,7 @@ fn after_a_boot_the_agent_waits_for_the_longest_pledge_that_it_may_have_given() 
     let answers = before.beats();
     let mut grant = before.grant(answers, standby(1));
     grant.pledge_max = Millis(3_000);
-    before.tell(tenure_core::agent::AgentInput::Granted(grant));
+    before.tell(tenure_core::failover::agent::AgentInput::Granted(grant));
     let mut bench = Bench::booted(before.kept());
     for (span, promotions) in [(2_900, 0), (600, 1)] {
         bench.pass(span);

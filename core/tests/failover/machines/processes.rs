@@ -4,12 +4,11 @@ use super::member::{
     Bench, FULL_FENCE, followed_by, one, primary, proof, replica, requests, running, standby,
     unknown,
 };
-use tenure_core::store::Acks;
-use tenure_core::{
-    DesiredRole, Directive, InstanceRole, Millis, Position, Presence, PrimaryState,
-    agent::AgentOutput,
-    store::{Observation, Observed},
-};
+use tenure_core::failover::agent::AgentOutput;
+use tenure_core::failover::store::{Acks, Observation, Observed};
+use tenure_core::failover::{DesiredRole, Directive, Presence, PrimaryState};
+use tenure_core::records::InstanceRole;
+use tenure_core::values::{Millis, Position};
 
 fn gone() -> Observation {
     Observation {
@@ -88,7 +87,7 @@ fn a_grant_from_before_a_restart_is_void() {
     let answers = bench.beats();
     let late = bench.grant(answers, primary(2));
     bench.see(running(2, Observed::Following { linked: false }));
-    let out = bench.tell(tenure_core::agent::AgentInput::Granted(late));
+    let out = bench.tell(tenure_core::failover::agent::AgentInput::Granted(late));
     assert_eq!(requests(&out), []);
 }
 
@@ -104,7 +103,10 @@ fn an_abandoned_promotion_is_followed_by_a_fence() {
     assert_eq!(what, FULL_FENCE);
     let out = bench.conclude(promotes, Ok(proof()));
     assert_eq!(requests(&out), []);
-    assert_eq!(bench.status().presence, tenure_core::Presence::Exited);
+    assert_eq!(
+        bench.status().presence,
+        tenure_core::failover::Presence::Exited
+    );
     assert_eq!(bench.status().report.role, None);
 }
 
@@ -150,7 +152,7 @@ fn a_restarted_agent_repeats_an_unfinished_promotion() {
     for role in [Observed::Following { linked: false }, Observed::Fenced] {
         let mut next = Bench::blind(Some(bench.kept()));
         next.now = bench.now;
-        next.tell(tenure_core::agent::AgentInput::Tick);
+        next.tell(tenure_core::failover::agent::AgentInput::Tick);
         let answers = next.beats();
         next.granted(answers, primary(1));
         next.see(running(1, role));
@@ -218,7 +220,7 @@ fn reverted_ack_settings_are_applied_again_after_an_unconfirmed_change() {
     let out = bench.granted(answers, primary(1));
     assert_eq!(requests(&out), [], "not at once");
     bench.now = bench.now.after(Millis(100));
-    let (_, what) = one(&bench.tell(tenure_core::agent::AgentInput::Tick));
+    let (_, what) = one(&bench.tell(tenure_core::failover::agent::AgentInput::Tick));
     assert_eq!(what.promotion().map(|goal| goal.acks.replicas()), Some(1));
 }
 
@@ -226,7 +228,10 @@ fn reverted_ack_settings_are_applied_again_after_an_unconfirmed_change() {
 #[test]
 fn a_new_primary_does_not_report_its_old_position() {
     let mut bench = Bench::new();
-    let old = Position::at(tenure_core::HistoryId::new("old").expect("a short name"), 7);
+    let old = Position::at(
+        tenure_core::values::HistoryId::new("old").expect("a short name"),
+        7,
+    );
     bench.see(Observation {
         position: old,
         ..running(1, Observed::Following { linked: false })

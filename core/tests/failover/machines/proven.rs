@@ -3,9 +3,9 @@
 
 use super::member::{Bench, one, other, primary, proof, requests, running, unknown};
 use crate::failover::world::service;
-use tenure_core::Epoch;
-use tenure_core::agent::{PersistentService, PersistentState};
-use tenure_core::store::{Observed, Proven, Reporter, WritePause};
+use tenure_core::failover::agent::{PersistentService, PersistentState};
+use tenure_core::failover::store::{Observed, Proven, Reporter, WritePause};
+use tenure_core::values::Epoch;
 
 fn reporter(bench: &Bench) -> Reporter {
     bench

@@ -2,8 +2,10 @@
 //! would count as evidence.
 
 use super::member::{Bench, DETACH, endpoint, one, proof, replica, requests, standby, surveyed};
-use tenure_core::store::{Observation, Proof, RequestError, StoreRequest};
-use tenure_core::{Directive, Epoch, Note, RebuildAnswer, Rejoin};
+use tenure_core::failover::store::{Observation, Proof, RequestError, StoreRequest};
+use tenure_core::failover::{Directive, RebuildAnswer};
+use tenure_core::records::Rejoin;
+use tenure_core::values::{Epoch, Note};
 
 fn linked_replica() -> Bench {
     let mut bench = Bench::new();

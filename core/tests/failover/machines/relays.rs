@@ -3,10 +3,9 @@
 
 use super::controller::{Bench, beat, member};
 use super::scene::{Scene, following, strict};
-use tenure_core::{
-    Millis, Policy, ServerId, ServiceKind,
-    controller::{ControllerInput, ControllerOutput},
-};
+use tenure_core::failover::controller::{ControllerInput, ControllerOutput};
+use tenure_core::records::{Policy, ServiceKind};
+use tenure_core::values::{Millis, ServerId};
 
 /// The leader, and the heartbeats of n2.
 struct Relays {

@@ -1,7 +1,7 @@
 //! An agent that learns that its machine was replaced.
 
 use super::member::Bench;
-use tenure_core::agent::AgentInput;
+use tenure_core::failover::agent::AgentInput;
 
 /// A primary without members needs no pledges, and so would go on without a leader for ever.
 fn alone_for(span: u64) -> Bench {

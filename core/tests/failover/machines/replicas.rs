@@ -4,11 +4,10 @@ use super::controller::{answering, idle, serving};
 use super::scene::{Scene, exited, following, strict, with};
 use crate::failover::world::Setup;
 use crate::promotions::nodes;
-use tenure_core::store::Acks;
-use tenure_core::{
-    AckControl, CopyNeed, DesiredRole, Directive, Health, InstanceStatus, Mode, NodeId, Presence,
-    ReplicaKind, Writes,
-};
+use tenure_core::failover::store::{Acks, ReplicaKind};
+use tenure_core::failover::{DesiredRole, Directive, InstanceStatus, Presence, Writes};
+use tenure_core::records::{AckControl, CopyNeed, Health, Mode};
+use tenure_core::values::NodeId;
 
 fn detached(directive: Directive) -> Vec<u64> {
     let DesiredRole::Primary { detached, .. } = directive.wanted else {

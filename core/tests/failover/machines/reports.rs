@@ -2,11 +2,11 @@
 
 use super::member::{Bench, endpoint, replica, running, standby};
 use crate::failover::world::service;
-use tenure_core::agent::AgentInput;
-use tenure_core::store::{Goal, Observation, Observed};
-use tenure_core::{
-    Directive, Epoch, InstanceRole, Lifecycle, MembershipRecord, Millis, NodeId, Presence, Writes,
-};
+use tenure_core::failover::agent::AgentInput;
+use tenure_core::failover::store::{Goal, Observation, Observed};
+use tenure_core::failover::{Directive, Presence, Writes};
+use tenure_core::records::{InstanceRole, Lifecycle, MembershipRecord};
+use tenure_core::values::{Epoch, Millis, NodeId};
 
 /// Members without this agent's node.
 fn other_members() -> MembershipRecord {

@@ -4,10 +4,10 @@ use super::controller::{idle, position, serving};
 use super::scene::{Scene, exited, strict, with};
 use crate::failover::world::{Setup, policy, service};
 use crate::fixture::{DATA, OTHER_DATA, set_primary};
-use tenure_core::{
-    Command, Completeness, DataId, DesiredRole, Epoch, Health, InstanceStatus, MembershipRecord,
-    Millis, Mode, NodeId, Policy, Position, Presence, PrimaryPolicy, PrimaryState,
-};
+use tenure_core::failover::{DesiredRole, InstanceStatus, Presence, PrimaryState};
+use tenure_core::records::{Completeness, Health, MembershipRecord, Mode, Policy, PrimaryPolicy};
+use tenure_core::state::Command;
+use tenure_core::values::{DataId, Epoch, Millis, NodeId, Position};
 
 fn available() -> Setup {
     Setup::new(1, Mode::ASYNCHRONOUS)
@@ -87,7 +87,10 @@ fn after_a_restart_of_all_the_ground_is_the_identity_of_the_primary_or_else_the_
 /// After a restart from an append-only file, no position shows whether the replicas have more.
 #[test]
 fn a_restarted_primary_does_not_go_on_past_running_replicas_that_cannot_be_compared_with_it() {
-    let own_history = Position::at(tenure_core::HistoryId::new("h2").expect("a short name"), 0);
+    let own_history = Position::at(
+        tenure_core::values::HistoryId::new("h2").expect("a short name"),
+        0,
+    );
     for (loaded, goes_on) in [(position(100), true), (own_history, false)] {
         let mut scene = Scene::steady(&strict());
         scene.pause();
@@ -205,7 +208,7 @@ fn a_restarted_primary_without_replicas_goes_on_whatever_it_has_lost() {
     scene.answer(0);
     assert_eq!(
         scene.account().completeness.ground(),
-        tenure_core::Ground::BestSurvivor
+        tenure_core::records::Ground::BestSurvivor
     );
 }
 
@@ -277,9 +280,9 @@ fn a_primary_that_has_written_alone_cannot_take_that_back_before_it_is_in_the_lo
 /// An instance that has restarted from a file, so that its position has no ancestry.
 fn reloaded(history: &str, test_write: Option<u64>) -> InstanceStatus {
     let mut status = restarted(0, OTHER_DATA);
-    let history = tenure_core::HistoryId::new(history).expect("a short name");
+    let history = tenure_core::values::HistoryId::new(history).expect("a short name");
     status.report.position = Position::at(history, 0);
-    status.report.facts.test_write = test_write.map(|number| tenure_core::TestWrite {
+    status.report.facts.test_write = test_write.map(|number| tenure_core::records::TestWrite {
         epoch: Epoch(1),
         number,
     });

@@ -4,12 +4,14 @@ use super::controller::{beat, idle, serving};
 use super::scene::{Scene, exited, following, strict};
 use crate::failover::world::{Setup, policy, service};
 use crate::fixture::{join, report, set_lifecycle, set_primary};
-use tenure_core::{
-    Command, Epoch, Era, InstanceRole, InstanceStatus, Lifecycle, Millis, Mode, NodeId, Note,
-    Policy, PrimaryPolicy, PrimaryState, ProgramLease, Scope, ServerId,
-    controller::{Blocker, ControllerInput, OperatorRequest},
-    decision::Activity,
+use tenure_core::failover::controller::{ControllerInput, OperatorRequest};
+use tenure_core::failover::decision::{Activity, Blocker};
+use tenure_core::failover::{InstanceStatus, PrimaryState};
+use tenure_core::records::{
+    InstanceRole, Lifecycle, Mode, Policy, PrimaryPolicy, ProgramLease, Scope,
 };
+use tenure_core::state::Command;
+use tenure_core::values::{Epoch, Era, Millis, NodeId, Note, ServerId};
 
 #[derive(Debug, Clone, Copy)]
 enum Mark {
@@ -18,7 +20,7 @@ enum Mark {
 }
 
 /// A heartbeat in which the agent of `node` claims to know a later log.
-fn claim(scene: &Scene, node: u64, mark: Mark) -> tenure_core::Heartbeat {
+fn claim(scene: &Scene, node: u64, mark: Mark) -> tenure_core::failover::Heartbeat {
     let mut heartbeat = beat(7, 1_000, (0, 0), following());
     let claim = &mut heartbeat.high_water_mark;
     claim.revision = Era(1).first_revision();
@@ -298,10 +300,7 @@ fn a_clean_exit_is_remembered_across_the_next_start() {
         scene.run(1_000);
         let evidence = &scene.account().evidence;
         assert_eq!(
-            matches!(
-                evidence[0],
-                tenure_core::decision::Evidence::Resigned { .. }
-            ),
+            matches!(evidence[0], tenure_core::records::Evidence::Resigned { .. }),
             is_clean,
             "{evidence:?}"
         );

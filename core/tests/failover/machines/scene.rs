@@ -4,12 +4,12 @@ use super::controller::{Bench, beat, idle, serving};
 use crate::failover::world::{Setup, service};
 
 use std::collections::BTreeMap;
-use tenure_core::{
-    Account, Command, Directive, Epoch, Health, InstanceRole, InstanceStatus, Millis, Mode, NodeId,
-    Note, Presence, PrimaryState, Scope, Surveyed, Timestamp,
-    controller::{Blocker, ControllerInput, ControllerOutput, OperatorRequest},
-    decision::Activity,
-};
+use tenure_core::failover::controller::{ControllerInput, ControllerOutput, OperatorRequest};
+use tenure_core::failover::decision::{Activity, Blocker};
+use tenure_core::failover::{Directive, InstanceStatus, Presence, PrimaryState, Surveyed};
+use tenure_core::records::{Account, Health, InstanceRole, Mode, Scope};
+use tenure_core::state::Command;
+use tenure_core::values::{Epoch, Millis, NodeId, Note, Timestamp};
 
 pub struct Scene {
     pub bench: Bench,

@@ -2,12 +2,13 @@
 //! it.
 
 use super::controller::{Bench, beat, idle, is_primary, member, message, serving};
-use tenure_core::{
-    AgentFacts, Command, Health, Heartbeat, Incarnation, InstanceStatus, Millis, NodeId, NodeRef,
-    Note, Presence, Problem, RejectCode,
-    controller::{ControllerInput, Hearing},
-    decision::NodeProblem,
-};
+use tenure_core::failover::controller::{ControllerInput, Hearing};
+use tenure_core::failover::decision::NodeProblem;
+use tenure_core::failover::{Heartbeat, InstanceStatus, Presence};
+use tenure_core::health::Problem;
+use tenure_core::records::{AgentFacts, Health, NodeRef};
+use tenure_core::state::{Command, RejectCode};
+use tenure_core::values::{Incarnation, Millis, NodeId, Note};
 
 /// The number of a forger's session: larger than any that an honest agent chooses.
 const FORGED: u64 = 1 << 62;
@@ -198,7 +199,7 @@ fn a_new_session_cannot_end_the_lease_of_the_old_session() {
     }
 }
 
-fn joins(bench: &mut Bench, node: u64) -> Result<(), tenure_core::Reject> {
+fn joins(bench: &mut Bench, node: u64) -> Result<(), tenure_core::state::Reject> {
     let join = Command::JoinNode {
         node: NodeRef::Id(NodeId(node)),
         last: Incarnation(1),

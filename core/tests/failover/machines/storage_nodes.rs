@@ -2,16 +2,22 @@
 
 use crate::fixture::note;
 use std::collections::BTreeSet;
-use tenure_core::copies::{CopiesCommand, ItemName, Placing, Reported};
-use tenure_core::decision::Notice;
-use tenure_core::{
-    Attributes, Command, CopiesPolicy, CopyOrder, Endpoint, Envelope, Epoch, Health, Heartbeat,
-    Incarnation, InstanceRole, InstanceStatus, LogIndex, Member, Millis, Mode, Moment, NodeId,
-    NodeName, NodeRef, OrderProgress, OrderReport, Outcome, Policy, Presence, PrimaryPolicy,
-    PrimaryState, Report, Scope, ServerId, ServiceName, State, StorageNodeStatus, StoredCopy,
-    Timestamp,
-    controller::{Controller, ControllerInput, ControllerOutput, ServerContext},
-    invariants,
+use tenure_core::copies::{
+    CopiesCommand, CopyOrder, ItemName, OrderProgress, OrderReport, Placing, Reported,
+    StorageNodeStatus, StoredCopy,
+};
+use tenure_core::failover::controller::{
+    Controller, ControllerInput, ControllerOutput, ServerContext,
+};
+use tenure_core::failover::decision::Notice;
+use tenure_core::failover::{Heartbeat, InstanceStatus, Presence, PrimaryState};
+use tenure_core::records::{
+    CopiesPolicy, Health, InstanceRole, Mode, NodeRef, Policy, PrimaryPolicy, Report, Scope,
+};
+use tenure_core::state::{Command, Envelope, Outcome, State, invariants};
+use tenure_core::values::{
+    Attributes, Endpoint, Epoch, Incarnation, LogIndex, Member, Millis, Moment, NodeId, NodeName,
+    ServerId, ServiceName, Timestamp,
 };
 
 const NODES: u64 = 5;
@@ -293,7 +299,7 @@ impl Bench {
             linked: false,
             data: Some(crate::fixture::DATA),
             stalled: Millis(0),
-            writes: tenure_core::Writes::Unknown,
+            writes: tenure_core::failover::Writes::Unknown,
             sees_primary: None,
             reaches: None,
             rebuild: None,
@@ -398,7 +404,7 @@ fn as_instance(service: ServiceName, primary: bool) -> InstanceStatus {
         linked: !primary,
         data: Some(crate::fixture::DATA),
         stalled: Millis(0),
-        writes: tenure_core::Writes::Unknown,
+        writes: tenure_core::failover::Writes::Unknown,
         sees_primary: None,
         reaches: None,
         rebuild: None,

@@ -4,11 +4,12 @@ use super::controller::{beat, idle, member, serving};
 use super::scene::{Scene, exited, following, strict, with};
 use crate::failover::world::{Setup, policy, service};
 use crate::fixture::{id, join, note, report};
-use tenure_core::decision::ProofGap;
-use tenure_core::{
-    Command, DesiredRole, Health, Incarnation, Member, Millis, Mode, Phase, Presence, ServerId,
-    controller::{Blocker, ControllerInput, OperatorRequest},
-};
+use tenure_core::failover::controller::{ControllerInput, OperatorRequest};
+use tenure_core::failover::decision::{Blocker, ProofGap};
+use tenure_core::failover::{DesiredRole, Presence};
+use tenure_core::records::{Health, Mode, Phase};
+use tenure_core::state::Command;
+use tenure_core::values::{Incarnation, Member, Millis, ServerId};
 
 #[test]
 fn only_the_loss_of_a_node_makes_the_leader_avoid_its_zone() {
@@ -79,8 +80,10 @@ fn a_new_leader_takes_the_history_only_from_a_report_as_primary() {
         scene.bench.commit(logged);
         scene.statuses.remove(&1);
         let mut other = following();
-        other.report.position =
-            tenure_core::Position::at(tenure_core::HistoryId::new("h0").unwrap(), 100);
+        other.report.position = tenure_core::values::Position::at(
+            tenure_core::values::HistoryId::new("h0").unwrap(),
+            100,
+        );
         scene.says(3, other);
         scene.run(1_160);
         scene.answer(0);
@@ -351,7 +354,6 @@ fn the_time_of_a_loss_is_bounded_by_the_position_of_the_successor() {
     scene.answer(0);
     let mut evidence = scene.account().evidence.iter();
     assert!(
-        evidence
-            .any(|evidence| matches!(evidence, tenure_core::decision::Evidence::Covered { .. }))
+        evidence.any(|evidence| matches!(evidence, tenure_core::records::Evidence::Covered { .. }))
     );
 }

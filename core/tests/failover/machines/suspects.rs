@@ -3,11 +3,13 @@
 
 use super::storage_nodes::{Bench, item, report, service, stored, sum};
 use std::collections::BTreeSet;
-use tenure_core::copies::{Checked, CopiesCommand, CopyState, Reported};
-use tenure_core::{
-    Command, CopiesPolicy, CopyOrder, Millis, NodeId, OrderKind, OrderProgress, OrderReport,
-    Policy, Presence,
+use tenure_core::copies::{
+    Checked, CopiesCommand, CopyOrder, CopyState, OrderKind, OrderProgress, OrderReport, Reported,
 };
+use tenure_core::failover::Presence;
+use tenure_core::records::{CopiesPolicy, Policy};
+use tenure_core::state::Command;
+use tenure_core::values::{Millis, NodeId};
 
 const ALL: [u64; 5] = [1, 2, 3, 4, 5];
 

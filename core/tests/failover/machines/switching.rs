@@ -4,12 +4,12 @@ use super::controller::{Bench, answering, beat, idle, message, position, serving
 use super::scene::{Scene, exited, strict};
 use crate::failover::world::service;
 use crate::fixture::{DATA, OTHER_DATA};
-use tenure_core::{
-    Command, Completeness, DesiredRole, Epoch, InstanceRole, InstanceStatus, Millis, NodeId,
-    NodeRef, Note, Presence, PrimaryState, Surveyed,
-    controller::{Blocker, BlockerKind, ControllerInput, ControllerOutput, OperatorRequest},
-    decision::{Activity, SwitchoverStep},
-};
+use tenure_core::failover::controller::{ControllerInput, ControllerOutput, OperatorRequest};
+use tenure_core::failover::decision::{Activity, Blocker, BlockerKind, SwitchoverStep};
+use tenure_core::failover::{DesiredRole, InstanceStatus, Presence, PrimaryState, Surveyed};
+use tenure_core::records::{Completeness, InstanceRole, NodeRef};
+use tenure_core::state::Command;
+use tenure_core::values::{Epoch, Millis, NodeId, Note};
 
 /// A leader that is asked to move the primary from n1 to n2.
 struct Move {

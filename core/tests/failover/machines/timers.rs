@@ -5,9 +5,11 @@ use super::member::{
     unknown,
 };
 use crate::failover::world::service;
-use tenure_core::agent::{AgentInput, AgentOutput, WriteRight};
-use tenure_core::store::{FenceKind, Observation, Observed, StoreRequest};
-use tenure_core::{Directive, Era, Health, Millis};
+use tenure_core::failover::Directive;
+use tenure_core::failover::agent::{AgentInput, AgentOutput, WriteRight};
+use tenure_core::failover::store::{FenceKind, Observation, Observed, StoreRequest};
+use tenure_core::records::Health;
+use tenure_core::values::{Era, Millis};
 
 fn write_right(bench: &Bench) -> WriteRight {
     bench.agent.standing(&service(), bench.now)

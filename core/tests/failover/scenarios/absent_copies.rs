@@ -3,8 +3,10 @@
 use super::{begun, done};
 use crate::failover::world::{Setup, World, policy};
 use crate::fixture::{add_instance, node_name};
-use tenure_core::decision::ProofGap;
-use tenure_core::{Command, Ground, Millis, Mode, NodeId, NodeRef, Position};
+use tenure_core::failover::decision::ProofGap;
+use tenure_core::records::{Ground, Mode, NodeRef};
+use tenure_core::state::Command;
+use tenure_core::values::{Millis, NodeId, Position};
 
 /// A pair whose replica is off, and has been dropped. The primary has gone on alone for `alone`.
 fn with_dropped_replica(mode: Mode, alone: Millis) -> World {

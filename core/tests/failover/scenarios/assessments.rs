@@ -4,11 +4,14 @@
 
 use super::{begun, done, world};
 use crate::failover::world::{Place, Setup, World, policy, service};
-use tenure_core::{
-    Command, Completeness, ControlLoss, Endpoint, Epoch, Health, Lifecycle, Millis, Mode, NodeId,
-    NodeRef, Note, Outcome, Policy, PrimaryPolicy, RejectCode, ServiceKind, Unfit, Unmanaged,
-    agent::AgentInput, controller::Blocker,
+use tenure_core::failover::agent::AgentInput;
+use tenure_core::failover::decision::Blocker;
+use tenure_core::records::{
+    Completeness, ControlLoss, Health, Lifecycle, Mode, NodeRef, Policy, PrimaryPolicy,
+    ServiceKind, Unfit, Unmanaged,
 };
+use tenure_core::state::{Command, Outcome, RejectCode};
+use tenure_core::values::{Endpoint, Epoch, Millis, NodeId, Note};
 
 #[track_caller]
 fn comes_to_say(world: &mut World, line: &str) {
@@ -349,7 +352,7 @@ fn a_restarted_primary_goes_on_in_a_new_epoch_with_a_receipt() {
     );
     comes_to_say(&mut world, "WARNING failed_over");
 
-    world.must(super::pin(1, tenure_core::PinKind::Down));
+    world.must(super::pin(1, tenure_core::records::PinKind::Down));
     world.store_mut(1).restart(usize::MAX);
     world.run(Millis(2_000));
     assert_eq!((world.epoch(), world.assignment().loss.0), (3, 2));
@@ -418,8 +421,8 @@ fn servers_that_were_set_back_give_no_epoch_out_twice() {
     world.run_until(Millis(3_000), |world| world.moved_to(2));
     world.run(Millis(500));
     world.edit_state(|state| {
-        state.put(tenure_core::Record::Assignment(backup.into()));
-        state.delete(&tenure_core::Key::Receipt(service(), Epoch(2)));
+        state.put(tenure_core::state::Record::Assignment(backup.into()));
+        state.delete(&tenure_core::state::Key::Receipt(service(), Epoch(2)));
     });
     (2..=3).for_each(|node| world.power_off(node));
     world.wipe(1);
@@ -522,7 +525,7 @@ fn a_first_primary_waits_until_it_and_its_replicas_have_no_epochs_of_an_earlier_
                 has_data: true,
                 attached: 0,
                 follows: false,
-                recorded_epoch: (has_epochs == Some(node)).then_some(tenure_core::Epoch(1)),
+                recorded_epoch: (has_epochs == Some(node)).then_some(tenure_core::values::Epoch(1)),
                 waits_for: 0,
             });
         }

@@ -2,7 +2,8 @@
 
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Setup, World};
-use tenure_core::{Automation, ControlLoss, Millis, Mode};
+use tenure_core::records::{Automation, ControlLoss, Mode};
+use tenure_core::values::Millis;
 
 #[test]
 fn the_loss_of_the_leader_moves_nothing() {

@@ -3,12 +3,10 @@
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Place, Setup, World, policy, service};
 use crate::fixture::node_name;
-use tenure_core::controller::BlockerKind;
-use tenure_core::decision::Blocker;
-use tenure_core::{
-    Cause, Completeness, Epoch, FenceProof, Health, InstanceRole, Millis, Mode, NodeId, Phase,
-    Severity,
-};
+use tenure_core::failover::decision::{Blocker, BlockerKind};
+use tenure_core::health::Severity;
+use tenure_core::records::{Cause, Completeness, FenceProof, Health, InstanceRole, Mode, Phase};
+use tenure_core::values::{Epoch, Millis, NodeId};
 
 #[test]
 fn a_primary_that_exits_is_replaced_at_once() {

@@ -2,8 +2,9 @@
 
 use super::{begun, done};
 use crate::failover::world::{Setup, World, policy, service};
-use tenure_core::decision::{Activity, BlockerKind, SwitchoverStep};
-use tenure_core::{Completeness, Ground, Millis, Mode, NodeId, PrimaryPolicy};
+use tenure_core::failover::decision::{Activity, BlockerKind, SwitchoverStep};
+use tenure_core::records::{Completeness, Ground, Mode, PrimaryPolicy};
+use tenure_core::values::{Millis, NodeId};
 
 /// How long the store is down. That is longer than the cluster's budget for a switchover.
 const RESTART: Millis = Millis(2_000);

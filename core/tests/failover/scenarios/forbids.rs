@@ -2,10 +2,10 @@
 
 use super::{begun, done, note, pin, world};
 use crate::failover::world::{Setup, World, policy, service};
-use tenure_core::decision::{Blocker, PassedOver};
-use tenure_core::{
-    Command, Epoch, Millis, Mode, NodeId, PinKind, PrimaryPolicy, Scope, controller::BlockerKind,
-};
+use tenure_core::failover::decision::{Blocker, BlockerKind};
+use tenure_core::records::{Mode, PassedOver, PinKind, PrimaryPolicy, Scope};
+use tenure_core::state::Command;
+use tenure_core::values::{Epoch, Millis, NodeId};
 
 fn blocker_kind(world: &World) -> Option<BlockerKind> {
     world.blocked().map(|blocker| blocker.kind())
@@ -50,7 +50,7 @@ fn a_node_that_is_pinned_up_keeps_its_primary() {
 #[test]
 fn a_pin_ends_by_its_removal_and_not_by_the_wall_clock() {
     let mut world = world(25);
-    let until = Some(tenure_core::Timestamp(world.wall().0 + 1_000));
+    let until = Some(tenure_core::values::Timestamp(world.wall().0 + 1_000));
     let Command::SetPin {
         node,
         expected,
@@ -71,7 +71,7 @@ fn a_pin_ends_by_its_removal_and_not_by_the_wall_clock() {
     world.kill_store(1);
     world.run(Millis(2_000));
     assert_eq!(world.epoch(), 1);
-    let node = tenure_core::NodeId(1);
+    let node = tenure_core::values::NodeId(1);
     let expected = world.state.pins()[&node].modified;
     let node = node.into();
     world.must(Command::RemovePin { node, expected });
@@ -99,7 +99,7 @@ fn no_automatic_change_happens_while_automation_is_paused() {
         let blocked = world.blocked().unwrap();
         assert_eq!(blocked.kind(), BlockerKind::Paused, "{blocked}");
         let paused = Blocker::Paused {
-            scope: tenure_core::Subject::of_scope(&world.state, &scope),
+            scope: tenure_core::records::Subject::of_scope(&world.state, &scope),
             reason: note("a test"),
         };
         assert_eq!(blocked, paused);

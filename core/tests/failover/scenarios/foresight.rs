@@ -3,11 +3,11 @@
 use super::{done, note, pin, world};
 use crate::failover::world::World;
 use crate::fixture::node_name;
-use tenure_core::{
-    Cause, Command, Epoch, Health, Millis, Mode, NodeId, PinKind, PrimaryState, Scope,
-    controller::BlockerKind,
-    decision::{Activity, Blocker, Fact, SwitchoverStep},
-};
+use tenure_core::failover::PrimaryState;
+use tenure_core::failover::decision::{Activity, Blocker, BlockerKind, Fact, SwitchoverStep};
+use tenure_core::records::{Cause, Health, Mode, PinKind, Scope};
+use tenure_core::state::Command;
+use tenure_core::values::{Epoch, Millis, NodeId};
 
 #[test]
 fn the_forecast_matches_the_real_failover() {
@@ -130,7 +130,7 @@ fn an_explanation_lists_its_facts() {
     ] {
         assert!(facts.contains(&fact), "{fact}\n{facts:?}");
     }
-    let in_sync = |fact: &&Fact| matches!(fact, Fact::Replica(replica) if replica.state == tenure_core::decision::ReplicaState::InSync);
+    let in_sync = |fact: &&Fact| matches!(fact, Fact::Replica(replica) if replica.state == tenure_core::failover::decision::ReplicaState::InSync);
     assert_eq!(facts.iter().filter(in_sync).count(), 2, "{facts:?}");
     let follows = |fact: &Fact| {
         matches!(
@@ -153,7 +153,7 @@ fn an_explanation_lists_its_facts() {
     world.run(Millis(300));
     let watching = world.blocked().unwrap();
     assert_eq!(watching.kind(), BlockerKind::Watching, "{watching}");
-    let other = tenure_core::ServiceName::new("other").unwrap();
+    let other = tenure_core::values::ServiceName::new("other").unwrap();
     let unknown = world.explain_of(&other).unwrap().decision.unwrap_err();
     assert_eq!(unknown.kind(), BlockerKind::NotThatKind);
     world.run(Millis(4_000));

@@ -2,7 +2,8 @@
 
 use super::{begun, done, pin, world};
 use crate::failover::world::{Setup, World, service};
-use tenure_core::{Cause, FenceProof, Millis, Mode, PinKind};
+use tenure_core::records::{Cause, FenceProof, Mode, PinKind};
+use tenure_core::values::Millis;
 
 /// The default `stuck_after`, and the time that the failover may take after it.
 const STUCK_AFTER: Millis = Millis(2_000);

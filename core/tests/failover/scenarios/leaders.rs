@@ -2,7 +2,9 @@
 
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Place, Setup, World};
-use tenure_core::{Automation, Cause, Command, ControlLoss, Millis, Mode, Outcome, RejectCode};
+use tenure_core::records::{Automation, Cause, ControlLoss, Mode};
+use tenure_core::state::{Command, Outcome, RejectCode};
+use tenure_core::values::Millis;
 
 fn fencing(seed: u64) -> Setup {
     let mut setup = Setup::new(seed, Mode::STRICT);

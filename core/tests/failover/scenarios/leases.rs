@@ -2,9 +2,10 @@
 
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Place, Setup, World, policy, service};
-use tenure_core::{
-    Command, ControlLoss, Epoch, Millis, Mode, Policy, PrimaryPolicy, ServiceName, Severity,
-};
+use tenure_core::health::Severity;
+use tenure_core::records::{ControlLoss, Mode, Policy, PrimaryPolicy};
+use tenure_core::state::Command;
+use tenure_core::values::{Epoch, Millis, ServiceName};
 
 const LONG: Millis = Millis(6_000);
 

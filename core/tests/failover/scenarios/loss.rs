@@ -5,11 +5,10 @@ use crate::failover::{
     store::Flavor,
     world::{Place, Setup, Stall, World},
 };
-use tenure_core::{
-    Command, Completeness, Millis, Mode, NodeId,
-    controller::{Blocker, BlockerKind},
-    decision::Evidence,
-};
+use tenure_core::failover::decision::{Blocker, BlockerKind};
+use tenure_core::records::{Completeness, Evidence, Mode};
+use tenure_core::state::Command;
+use tenure_core::values::{Millis, NodeId};
 
 /// A world that has lost the primary and the only up-to-date replica. The remaining replica lags
 /// behind.

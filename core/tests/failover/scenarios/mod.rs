@@ -29,8 +29,10 @@ mod years;
 mod zones;
 
 use super::world::{Setup, World};
-use tenure_core::decision::{ProofGap, Unusable};
-use tenure_core::{Command, Millis, Mode, NodeId, NodeRef, Note, PinKind};
+use tenure_core::failover::decision::{ProofGap, Unusable};
+use tenure_core::records::{Mode, NodeRef, PinKind};
+use tenure_core::state::Command;
+use tenure_core::values::{Millis, NodeId, Note};
 
 /// Three nodes in three zones, in sync and under write load.
 fn world(seed: u64) -> World {

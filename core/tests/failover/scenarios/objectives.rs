@@ -2,8 +2,10 @@
 
 use super::{begun, done, seamless};
 use crate::failover::world::{Setup, World, service};
-use tenure_core::decision::Fact;
-use tenure_core::{Millis, Mode, Problem};
+use tenure_core::failover::decision::Fact;
+use tenure_core::health::Problem;
+use tenure_core::records::Mode;
+use tenure_core::values::Millis;
 
 const OBJECTIVE: Millis = Millis(400);
 

@@ -3,11 +3,14 @@
 use super::{begun, done, note, pin, seamless, world};
 use crate::failover::world::{Place, Setup, World, policy};
 use crate::fixture::node_name;
-use tenure_core::decision::{Blocker, Excluded, PassedOver};
-use tenure_core::{
-    Cause, Command, Completeness, Epoch, FenceProof, Lifecycle, Millis, Mode, NodeId, NodeRef,
-    PinKind, Policy, PrimaryPolicy, agent::AgentInput, controller::BlockerKind,
+use tenure_core::failover::agent::AgentInput;
+use tenure_core::failover::decision::{Blocker, BlockerKind, Excluded};
+use tenure_core::records::{
+    Cause, Completeness, FenceProof, Lifecycle, Mode, NodeRef, PassedOver, PinKind, Policy,
+    PrimaryPolicy,
 };
+use tenure_core::state::Command;
+use tenure_core::values::{Epoch, Millis, NodeId};
 
 fn blocker_kind(world: &World) -> Option<BlockerKind> {
     world.blocked().map(|blocker| blocker.kind())

@@ -2,7 +2,9 @@
 
 use super::{begun, done, world};
 use crate::failover::world::{Setup, World, policy};
-use tenure_core::{Cause, Command, Lifecycle, Millis, Mode, NodeId, Note, Outcome};
+use tenure_core::records::{Cause, Lifecycle, Mode};
+use tenure_core::state::{Command, Outcome};
+use tenure_core::values::{Millis, NodeId, Note};
 
 fn set(world: &mut World, node: u64, to: Lifecycle) -> Outcome {
     world.commit(Command::SetLifecycle {

@@ -1,7 +1,8 @@
 //! Services of peers: the log records changes of their reports, never heartbeats.
 
 use crate::failover::world::{Setup, World, policy};
-use tenure_core::{Health, InstanceRole, Millis, Mode, NodeId, Policy, ServiceKind};
+use tenure_core::records::{Health, InstanceRole, Mode, Policy, ServiceKind};
+use tenure_core::values::{Millis, NodeId};
 
 fn equals(seed: u64, nodes: u64) -> World {
     let mut setup = Setup::of(seed, nodes, policy(Mode::STRICT));

@@ -2,10 +2,11 @@
 
 use super::{done, pin};
 use crate::failover::world::{Setup, World};
-use tenure_core::decision::Blocker;
-use tenure_core::{
-    Command, FenceProof, Millis, NodeId, NodeRecord, PinKind, PrimaryPolicy, Severity,
-};
+use tenure_core::failover::decision::Blocker;
+use tenure_core::health::Severity;
+use tenure_core::records::{FenceProof, NodeRecord, PinKind, PrimaryPolicy};
+use tenure_core::state::Command;
+use tenure_core::values::{Millis, NodeId};
 
 const SOON: Millis = Millis(3_000);
 const STOP_TIME: Millis = Millis(8_000);
@@ -180,8 +181,11 @@ fn an_ephemeral_primary_is_replaced_without_a_witness() {
 fn a_node_cannot_become_ephemeral_while_it_may_live_on_pledges() {
     let mut world = begun(3);
     let outcome = world.commit(make_ephemeral(&world, world.primary()));
-    let tenure_core::Outcome::Rejected(reject) = outcome else {
+    let tenure_core::state::Outcome::Rejected(reject) = outcome else {
         panic!("{outcome:?}");
     };
-    assert_eq!(reject.code, tenure_core::RejectCode::NodeHoldsPrimary);
+    assert_eq!(
+        reject.code,
+        tenure_core::state::RejectCode::NodeHoldsPrimary
+    );
 }

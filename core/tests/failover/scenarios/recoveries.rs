@@ -3,12 +3,12 @@
 use super::{begun, done, pin, world};
 use crate::failover::store::Flavor;
 use crate::failover::world::{Setup, World, policy};
-use tenure_core::decision::Blocker;
-use tenure_core::decision::ProofGap;
-use tenure_core::{
-    Cause, Command, Completeness, FenceProof, Millis, Mode, NodeId, NodeRef, PauseKind, PinKind,
-    PrimaryPolicy,
+use tenure_core::failover::decision::{Blocker, ProofGap};
+use tenure_core::records::{
+    Cause, Completeness, FenceProof, Mode, NodeRef, PauseKind, PinKind, PrimaryPolicy,
 };
+use tenure_core::state::Command;
+use tenure_core::values::{Millis, NodeId};
 
 /// The primary comes last, so that no replica can take over.
 const REPLICAS_FIRST: [u64; 3] = [3, 2, 1];

@@ -4,8 +4,10 @@ use super::{begun, done, world};
 use crate::failover::world::{Setup, World, policy};
 use crate::fixture::node_name;
 use std::sync::Arc;
-use tenure_core::decision::{Blocker, Evidence, ProofGap};
-use tenure_core::{FenceProof, Millis, Mode, NodeId, NodeRecord, Record, Replacement};
+use tenure_core::failover::decision::{Blocker, ProofGap};
+use tenure_core::records::{Evidence, FenceProof, Mode, NodeRecord, Replacement};
+use tenure_core::state::Record;
+use tenure_core::values::{Millis, NodeId};
 
 /// An empty machine uses a join token for the node, and joins.
 fn replace(world: &mut World, node: u64) {

@@ -2,9 +2,11 @@
 
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Setup, World, service};
-use tenure_core::{
-    Epoch, Era, Heartbeat, Millis, Mode, NodeId, PrimaryState, State, controller::Blocker,
-};
+use tenure_core::failover::decision::Blocker;
+use tenure_core::failover::{Heartbeat, PrimaryState};
+use tenure_core::records::Mode;
+use tenure_core::state::State;
+use tenure_core::values::{Epoch, Era, Millis, NodeId};
 
 /// Moves the primary from n1 to n2. Returns the state from before.
 fn backup_before_a_switchover(world: &mut World) -> State {
@@ -123,7 +125,7 @@ fn a_node_that_was_declared_gone_is_left_alone_until_an_operator_takes_it_back()
     let agent = world.node(3).agent.as_ref().expect("an agent");
     assert_eq!(
         agent.ballot(),
-        tenure_core::HighWaterMark::default().ballot()
+        tenure_core::recovery::HighWaterMark::default().ballot()
     );
     assert!(!world.recovery_needs().returned.is_empty());
     assert!(world.recover());
@@ -144,7 +146,7 @@ fn a_copy_takes_no_agent_from_a_living_cluster() {
         let agent = world.node(node).agent.as_ref().expect("an agent");
         assert_eq!(
             agent.ballot(),
-            tenure_core::HighWaterMark::default().ballot()
+            tenure_core::recovery::HighWaterMark::default().ballot()
         );
     }
     seamless(&world);

@@ -6,11 +6,10 @@ use crate::failover::{
     world::{Place, Setup, World, policy},
 };
 use crate::fixture::node_name;
-use tenure_core::controller::BlockerKind;
-use tenure_core::store::FenceKind;
-use tenure_core::{
-    Cause, FenceProof, Incarnation, Millis, Mode, NodeId, PrimaryPolicy, Rejoin, decision::Evidence,
-};
+use tenure_core::failover::decision::BlockerKind;
+use tenure_core::failover::store::FenceKind;
+use tenure_core::records::{Cause, Evidence, FenceProof, Mode, PrimaryPolicy, Rejoin};
+use tenure_core::values::{Incarnation, Millis, NodeId};
 
 /// The lease expired while no agent ran. So the new agent fences first.
 #[test]
@@ -342,7 +341,7 @@ fn replicas_stay_comparable_however_often_their_primary_has_resumed() {
     });
     world.cut_from_nodes(1);
     world.freeze_store(4);
-    for _ in 0..2 * tenure_core::limits::ANCESTRY_MAX {
+    for _ in 0..2 * tenure_core::values::limits::ANCESTRY_MAX {
         let history = world.store(1).history;
         world.run_until(Millis(10_000), |world| world.store(1).history != history);
     }

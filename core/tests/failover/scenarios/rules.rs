@@ -3,8 +3,10 @@
 
 use super::{begun, done, world};
 use crate::failover::world::{Place, Setup, World, service};
-use tenure_core::controller::BlockerKind;
-use tenure_core::{Command, Health, Millis, Mode, NodeId, NodeRef};
+use tenure_core::failover::decision::BlockerKind;
+use tenure_core::records::{Health, Mode, NodeRef};
+use tenure_core::state::Command;
+use tenure_core::values::{Millis, NodeId};
 
 fn require(world: &mut World, acks: u32) {
     world.set_mode(Mode::Strict { acks });

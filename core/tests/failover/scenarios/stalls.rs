@@ -2,7 +2,11 @@
 
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Place, Setup, Stall, World};
-use tenure_core::{Command, Millis, Mode, NodeId, PrimaryPolicy, Severity, controller::Blocker};
+use tenure_core::failover::decision::Blocker;
+use tenure_core::health::Severity;
+use tenure_core::records::{Mode, PrimaryPolicy};
+use tenure_core::state::Command;
+use tenure_core::values::{Millis, NodeId};
 
 /// Stalls that last longer than any timeout of the leader.
 fn stalls() -> [Stall; 3] {

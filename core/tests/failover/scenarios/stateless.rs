@@ -2,11 +2,10 @@
 
 use super::{done, pin};
 use crate::failover::world::{Setup, World};
-use tenure_core::decision::Blocker;
-use tenure_core::{
-    Cause, Command, Completeness, Detail, FenceProof, Millis, NodeId, Outcome, PinKind, Policy,
-    PrimaryPolicy,
-};
+use tenure_core::failover::decision::Blocker;
+use tenure_core::records::{Cause, Completeness, FenceProof, PinKind, Policy, PrimaryPolicy};
+use tenure_core::state::{Command, Detail, Outcome};
+use tenure_core::values::{Millis, NodeId};
 
 const SOON: Millis = Millis(3_000);
 
@@ -22,7 +21,7 @@ fn it_starts_by_itself_and_moves_like_any_other_service() {
     let mut world = begun(3, PrimaryPolicy::stateless());
     assert_eq!((world.cause(), world.health()), (Cause::First, vec![]));
     let timeline = world.receipt().account.timeline;
-    assert!(timeline.contains_key(&tenure_core::Phase::Confirmed));
+    assert!(timeline.contains_key(&tenure_core::records::Phase::Confirmed));
     let first = world.primary();
     let [second, third] = [1, 2].map(|offset| (first + offset - 1) % 3 + 1);
     world.must(pin(second, PinKind::Down));
@@ -56,10 +55,10 @@ fn each_run_of_a_lone_program_has_its_own_epoch() {
 #[test]
 fn a_pin_or_a_pause_keeps_the_role_in_place_through_a_restart() {
     let pause = |_| Command::SetPause {
-        scope: tenure_core::Scope::Cluster,
+        scope: tenure_core::records::Scope::Cluster,
         expected: None,
         until: None,
-        reason: tenure_core::Note::default(),
+        reason: tenure_core::values::Note::default(),
     };
     for keep in [|node| pin(node, PinKind::Up), pause] {
         let mut world = begun(3, PrimaryPolicy::stateless());
@@ -132,7 +131,7 @@ fn a_restore_that_knows_no_epoch_begins_above_the_earlier_ones() {
     assert_eq!(epoch(&world), 0);
     world.restore(world.state.clone());
     world.run_until(Millis(30_000), World::is_whole);
-    assert!(epoch(&world) >= tenure_core::Era(1).floor());
+    assert!(epoch(&world) >= tenure_core::values::Era(1).floor());
     done(world);
 }
 
@@ -140,7 +139,7 @@ fn add(world: &mut World, node: u64) {
     world.must(Command::AddInstance {
         service: world.services[0].clone(),
         node: NodeId(node).into(),
-        endpoint: tenure_core::Endpoint::new(&format!("n{node}:1")).expect("an endpoint"),
+        endpoint: tenure_core::values::Endpoint::new(&format!("n{node}:1")).expect("an endpoint"),
         preference: 100,
     });
 }

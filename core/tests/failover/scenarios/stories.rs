@@ -2,7 +2,10 @@
 
 use super::{note, world};
 use crate::failover::world::World;
-use tenure_core::{Command, Millis, Scope, story::Story};
+use tenure_core::health::story::Story;
+use tenure_core::records::Scope;
+use tenure_core::state::Command;
+use tenure_core::values::Millis;
 
 /// Each cause as "SEVERITY code node", where the node is that which the finding blames.
 fn causes(world: &World) -> Vec<String> {

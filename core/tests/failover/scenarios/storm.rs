@@ -2,7 +2,10 @@
 
 use super::begun;
 use crate::failover::world::{Setup, World, policy, service};
-use tenure_core::{Command, Millis, Mode, Policy, ServiceName, controller::BlockerKind};
+use tenure_core::failover::decision::BlockerKind;
+use tenure_core::records::{Mode, Policy};
+use tenure_core::state::Command;
+use tenure_core::values::{Millis, ServiceName};
 
 /// Four nodes in one zone and two in another.
 fn zones(seed: u64) -> Setup {
@@ -99,7 +102,7 @@ fn in_a_storm_an_operator_decides() {
     let mut world = begun(&Setup::new(73, Mode::ASYNCHRONOUS));
     world.must(Command::SetAutomation {
         expected: world.state.automation().modified,
-        automation: tenure_core::Automation {
+        automation: tenure_core::records::Automation {
             storm_budget: 1,
             storm_window: Millis(60_000),
             ..**world.state.automation()
@@ -108,10 +111,10 @@ fn in_a_storm_an_operator_decides() {
     // Put all three nodes into one zone, then lose the first two.
     for node in 1..=3 {
         world.must(Command::UpdateNode {
-            node: tenure_core::NodeRef::Id(tenure_core::NodeId(node)),
+            node: tenure_core::records::NodeRef::Id(tenure_core::values::NodeId(node)),
             expected: world.revision_of(node),
             zone: None,
-            labels: tenure_core::Attributes::default(),
+            labels: tenure_core::values::Attributes::default(),
             weight: 100,
         });
     }

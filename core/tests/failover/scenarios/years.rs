@@ -2,9 +2,11 @@
 
 use super::begun;
 use crate::failover::world::{Setup, World, policy};
-use tenure_core::{
-    Automation, Command, Millis, Mode, NodeId, Note, PinKind, Policy, Problem, Scope, balance,
-};
+use tenure_core::failover::balance;
+use tenure_core::health::Problem;
+use tenure_core::records::{Automation, Mode, PinKind, Policy, Scope};
+use tenure_core::state::Command;
+use tenure_core::values::{Millis, NodeId, Note};
 
 const AWAY_MAX: Millis = Millis(20_000);
 
@@ -110,7 +112,7 @@ fn a_balance_spreads_by_weight_and_never_against_an_operator() {
         node: NodeId(node).into(),
         expected: crowded().revision_of(node),
         zone: None,
-        labels: tenure_core::Attributes::default(),
+        labels: tenure_core::values::Attributes::default(),
         weight,
     };
     let cases = [

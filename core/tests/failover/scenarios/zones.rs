@@ -2,7 +2,8 @@
 
 use super::begun;
 use crate::failover::world::{Setup, World};
-use tenure_core::{Millis, Mode};
+use tenure_core::records::Mode;
+use tenure_core::values::Millis;
 
 fn in_zones(seed: u64, mode: Mode, zones: [&'static str; 3]) -> World {
     let mut setup = Setup::new(seed, mode);

@@ -2,10 +2,10 @@
 
 use super::Case;
 use crate::failover::world::{Place, Setup, World, policy, service};
-use tenure_core::{
-    Automation, Command, ControlLoss, Lifecycle, Millis, Mode, NodeId, NodeRef, Note,
-    agent::AgentInput,
-};
+use tenure_core::failover::agent::AgentInput;
+use tenure_core::records::{Automation, ControlLoss, Lifecycle, Mode, NodeRef};
+use tenure_core::state::Command;
+use tenure_core::values::{Millis, NodeId, Note};
 
 fn strict() -> Setup {
     Setup::new(1, Mode::STRICT)

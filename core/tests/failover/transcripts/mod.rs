@@ -8,7 +8,7 @@ mod cases;
 
 use super::world::{Setup, World};
 use std::path::PathBuf;
-use tenure_core::Millis;
+use tenure_core::values::Millis;
 
 /// One transcript.
 pub struct Case {

@@ -3,10 +3,9 @@
 use super::sample::{note, service};
 use crate::{v1, v1::command::Kind as Asked};
 use std::sync::Arc;
-use tenure_core::{
-    Automation, Command, ControlLoss, Epoch, Key, Millis, NodeId, Pause, Record, Revision, Scope,
-    Timestamp,
-};
+use tenure_core::records::{Automation, ControlLoss, Pause, Scope};
+use tenure_core::state::{Command, Key, Record};
+use tenure_core::values::{Epoch, Millis, NodeId, Revision, Timestamp};
 
 fn scopes() -> [Scope; 3] {
     [
@@ -43,9 +42,9 @@ pub(super) fn records() -> Vec<Record> {
     for (at, scope) in scopes().into_iter().enumerate() {
         all.push(Record::Pause(Arc::new(Pause {
             kind: match scope {
-                Scope::Cluster => tenure_core::PauseKind::Operator,
-                Scope::Service(_) => tenure_core::PauseKind::PrimaryReleased,
-                Scope::Node(_) => tenure_core::PauseKind::SuspectCatalog,
+                Scope::Cluster => tenure_core::records::PauseKind::Operator,
+                Scope::Service(_) => tenure_core::records::PauseKind::PrimaryReleased,
+                Scope::Node(_) => tenure_core::records::PauseKind::SuspectCatalog,
             },
             scope,
             until: (at > 0).then_some(Timestamp(5)),

@@ -132,7 +132,7 @@ fn policies() -> Vec<(Asked, &'static str)> {
             "add_service.policy.primary.mode.kind",
         ),
         (
-            primary(|p| p.mode = Some(tenure_core::Mode::Strict { acks: 9 }.into())),
+            primary(|p| p.mode = Some(tenure_core::records::Mode::Strict { acks: 9 }.into())),
             "add_service.policy",
         ),
     ]

@@ -6,7 +6,8 @@ use super::{
     times,
 };
 use crate::v1;
-use tenure_core::{ControlLoss, Directive, Heartbeat};
+use tenure_core::failover::{Directive, Heartbeat};
+use tenure_core::records::ControlLoss;
 
 #[test]
 fn bad_heartbeats_are_refused_with_the_field() {

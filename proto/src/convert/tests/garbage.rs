@@ -10,11 +10,12 @@ use crate::{ParseError, filter_to_wire, parse_filter, v1};
 use proptest::prelude::*;
 use prost::Message;
 use std::fmt::Debug;
-use tenure_core::{
-    Command, ControlLoss, Detail, Event, Grant, Heartbeat, Key, PledgeRequest, Receipt, Record,
-    Reject, RejectCode, Subject, TopologyStep,
-    controller::{Blocker, Explanation},
-};
+use tenure_core::failover::decision::Blocker;
+use tenure_core::failover::{Grant, Heartbeat, PledgeRequest};
+use tenure_core::health::Explanation;
+use tenure_core::records::{ControlLoss, Receipt, Subject};
+use tenure_core::state::topology::TopologyStep;
+use tenure_core::state::{Command, Detail, Event, Key, Record, Reject, RejectCode};
 use tenure_garble::{frugally, garbled};
 
 /// Decodes and parses some bytes, with memory in proportion to their length. An accepted value must
@@ -71,8 +72,8 @@ fn rejects() -> Vec<Reject> {
 
 fn steps() -> Vec<TopologyStep> {
     let step = |command| TopologyStep {
-        what: tenure_core::decision::PlanStep::RemoveService {
-            service: tenure_core::ServiceName::new("web").unwrap(),
+        what: tenure_core::failover::decision::PlanStep::RemoveService {
+            service: tenure_core::values::ServiceName::new("web").unwrap(),
         },
         command,
     };
@@ -149,7 +150,7 @@ proptest! {
 
     #[test]
     fn topologies(bytes in any_of::<v1::Topology, _>(vec![super::topology()])) {
-        parsed::<v1::Topology, tenure_core::Topology>(&bytes);
+        parsed::<v1::Topology, tenure_core::state::topology::Topology>(&bytes);
     }
 
     #[test]

@@ -7,12 +7,15 @@ use super::{
     there_and_back, times,
 };
 use crate::v1;
-use tenure_core::{
-    Account, Cause, Completeness, Considered, Epoch, FenceProof, Incarnation, Member, Millis,
-    NodeId, NodeRef, Phase, Position, Receipt, Rejoin, Returned, Timestamp,
-    controller::{Blocker, BlockerKind, Explanation, Forecast, OperatorRequest},
-    decision::{Activity, Evidence, Fact, PassedOver},
-    wording::Unknown,
+use tenure_core::failover::controller::OperatorRequest;
+use tenure_core::failover::decision::{Activity, Blocker, BlockerKind, Fact};
+use tenure_core::health::{Explanation, Forecast};
+use tenure_core::records::{
+    Account, Cause, Completeness, Considered, Evidence, FenceProof, NodeRef, PassedOver, Phase,
+    Receipt, Rejoin, Returned,
+};
+use tenure_core::values::{
+    Epoch, Incarnation, Member, Millis, NodeId, Position, Timestamp, Unknown,
 };
 
 fn receipt() -> Receipt {
@@ -23,7 +26,7 @@ fn receipt() -> Receipt {
         restarted: false,
     };
     let position = Position::at(
-        tenure_core::HistoryId::new("8d3c").expect("a short name"),
+        tenure_core::values::HistoryId::new("8d3c").expect("a short name"),
         9,
     );
     Receipt {

@@ -2,13 +2,16 @@
 
 use super::automation;
 use std::{collections::BTreeMap, sync::Arc};
-use tenure_core::{
-    AgentFacts, Assignment, Attributes, BarrierKind, ClientId, Command, CopiesPolicy, DataId,
-    DataIdentity, Endpoint, Epoch, Health, HistoryEntry, HistoryEvent, HistoryId, Incarnation,
-    Instance, InstanceFacts, InstanceRole, LeaseLimit, Lifecycle, Loss, Member, MemoryLimit,
-    Millis, Mode, NodeId, NodeName, NodeRecord, NodeRef, Note, Pin, PinKind, Policy, Position,
-    PrimaryPolicy, Record, Report, Revision, ServerId, ServerRecord, ServerStatus, Service,
-    ServiceKind, ServiceName, Settings, Subject, TestWrite, Timestamp, Unfit, Unmanaged, Zone,
+use tenure_core::records::{
+    AgentFacts, Assignment, BarrierKind, CopiesPolicy, DataIdentity, Health, HistoryEntry,
+    HistoryEvent, Instance, InstanceFacts, InstanceRole, LeaseLimit, Lifecycle, MemoryLimit, Mode,
+    NodeRecord, NodeRef, Pin, PinKind, Policy, PrimaryPolicy, Report, ServerRecord, ServerStatus,
+    Service, ServiceKind, Settings, Subject, TestWrite, Unfit, Unmanaged,
+};
+use tenure_core::state::{Command, Record};
+use tenure_core::values::{
+    Attributes, ClientId, DataId, Endpoint, Epoch, HistoryId, Incarnation, Loss, Member, Millis,
+    NodeId, NodeName, Note, Position, Revision, ServerId, ServiceName, Timestamp, Zone,
 };
 
 pub(super) fn note(text: &str) -> Note {
@@ -98,10 +101,10 @@ pub(super) fn reports() -> Vec<Report> {
                 health,
                 role,
                 position: Position::descended(
-                    tenure_core::HistoryId::new("a").expect("a short name"),
+                    tenure_core::values::HistoryId::new("a").expect("a short name"),
                     u64::MAX,
-                    [tenure_core::Ancestor {
-                        history: tenure_core::HistoryId::of_epoch(Epoch(3)),
+                    [tenure_core::values::Ancestor {
+                        history: tenure_core::values::HistoryId::of_epoch(Epoch(3)),
                         until: 7,
                     }],
                 ),
@@ -368,17 +371,17 @@ pub(super) fn commands() -> Vec<Command> {
         },
         Command::RaiseFeatureLevel { from: 1, to: 2 },
         Command::ConfirmRecovery {
-            era: tenure_core::Era(1),
-            assurances: tenure_core::recovery::Assurances {
+            era: tenure_core::values::Era(1),
+            assurances: tenure_core::records::Assurances {
                 gone: ["db-2".parse().unwrap()].into(),
                 trusted: ["db-3".parse().unwrap()].into(),
             },
             back: ["db-4".parse().unwrap()].into(),
         },
         Command::BeginEra {
-            succeeds: tenure_core::Era(1),
-            above: tenure_core::Era(2),
-            primaries: tenure_core::recovery::PrimariesKnownTo::Log,
+            succeeds: tenure_core::values::Era(1),
+            above: tenure_core::values::Era(2),
+            primaries: tenure_core::records::PrimariesKnownTo::Log,
         },
         Command::Batch(vec![]),
     ];
@@ -391,15 +394,15 @@ pub(super) fn commands() -> Vec<Command> {
 
 fn instance_facts() -> InstanceFacts {
     InstanceFacts {
-        program: Some(tenure_core::ProgramLease::Kept),
+        program: Some(tenure_core::records::ProgramLease::Kept),
         is_gateway: true,
         wrote_alone: true,
         version: Some(note("8.4.3")),
         load: Some(40),
         apply_lag: Some(Millis(2_000)),
         never_primary: true,
-        opt_out: Some(tenure_core::OptOut::Delayed(Millis(60_000))),
-        ack_control: Some(tenure_core::AckControl::PerReplica),
+        opt_out: Some(tenure_core::records::OptOut::Delayed(Millis(60_000))),
+        ack_control: Some(tenure_core::records::AckControl::PerReplica),
         lags: true,
         unfit: Some(Unfit::Writes),
         memory: Some(MemoryLimit {
@@ -427,7 +430,7 @@ fn instance_facts() -> InstanceFacts {
         resigned: true,
         from_agent: true,
         is_volatile: true,
-        needs_copy: Some(tenure_core::CopyNeed::Soon),
+        needs_copy: Some(tenure_core::records::CopyNeed::Soon),
         acks_max: Some(1),
         is_database: true,
         agent: Some(AgentFacts {

@@ -5,12 +5,17 @@ use super::{
     there_and_back,
 };
 use crate::v1;
-use tenure_core::{
-    ControlLoss, CopyOrder, DesiredRole, Directive, Endpoint, Epoch, Grant, Heartbeat, Incarnation,
-    InstanceStatus, Millis, NodeId, OrderKind, OrderProgress, OrderReport, PledgeRequest, Pledger,
-    Position, Presence, PrimaryState, Rejoin, Report, Returned, ServerId, ServiceName, Source,
-    StorageNodeStatus, StoredCopy, Surveyed,
-    copies::{Checksum, ItemName},
+use tenure_core::copies::{
+    Checksum, CopyOrder, ItemName, OrderKind, OrderProgress, OrderReport, Source,
+    StorageNodeStatus, StoredCopy,
+};
+use tenure_core::failover::{
+    DesiredRole, Directive, Grant, Heartbeat, InstanceStatus, PledgeRequest, Pledger, Presence,
+    PrimaryState, Surveyed,
+};
+use tenure_core::records::{ControlLoss, Rejoin, Report, Returned};
+use tenure_core::values::{
+    Endpoint, Epoch, Incarnation, Millis, NodeId, Position, ServerId, ServiceName,
 };
 
 fn named(at: usize) -> ServiceName {
@@ -19,10 +24,10 @@ fn named(at: usize) -> ServiceName {
 
 fn position() -> Position {
     Position::descended(
-        tenure_core::HistoryId::new("8d3c").expect("a short name"),
+        tenure_core::values::HistoryId::new("8d3c").expect("a short name"),
         1 << 40,
-        [tenure_core::Ancestor {
-            history: tenure_core::HistoryId::of_epoch(Epoch(3)),
+        [tenure_core::values::Ancestor {
+            history: tenure_core::values::HistoryId::of_epoch(Epoch(3)),
             until: 7,
         }],
     )
@@ -40,7 +45,7 @@ pub(super) fn quiet() -> InstanceStatus {
         linked: false,
         data: None,
         stalled: Millis(0),
-        writes: tenure_core::Writes::Unknown,
+        writes: tenure_core::failover::Writes::Unknown,
         sees_primary: None,
         reaches: None,
         rebuild: None,
@@ -121,9 +126,9 @@ pub(super) fn telling() -> InstanceStatus {
         permits: vec![NodeId(9), NodeId(8)],
         has_uncovered_pledges: true,
         linked: true,
-        data: Some(tenure_core::DataId(7)),
+        data: Some(tenure_core::values::DataId(7)),
         stalled: Millis(3),
-        writes: tenure_core::Writes::Failing,
+        writes: tenure_core::failover::Writes::Failing,
         sees_primary: Some(false),
         reaches: None,
         rebuild: None,
@@ -214,7 +219,7 @@ fn wishes() -> Vec<DesiredRole> {
     };
     vec![
         DesiredRole::Primary {
-            acks: tenure_core::store::Acks::WaitFor(1),
+            acks: tenure_core::failover::store::Acks::WaitFor(1),
             members: [
                 (NodeId(8), pledger(None)),
                 (NodeId(9), pledger(Some(endpoint()))),
@@ -223,14 +228,14 @@ fn wishes() -> Vec<DesiredRole> {
             detached: [NodeId(9)].into(),
         },
         DesiredRole::Primary {
-            acks: tenure_core::store::Acks::WaitFor(0),
+            acks: tenure_core::failover::store::Acks::WaitFor(0),
             members: [].into(),
             detached: [].into(),
         },
         DesiredRole::Replica {
             primary: NodeId(7),
             endpoint: endpoint(),
-            kind: tenure_core::ReplicaKind::Member,
+            kind: tenure_core::failover::store::ReplicaKind::Member,
         },
         DesiredRole::Standby,
         DesiredRole::Peer,
@@ -256,11 +261,11 @@ pub(super) fn grant(control_loss: ControlLoss) -> Grant {
     };
     Grant {
         server: ServerId(1),
-        high_water_mark: tenure_core::HighWaterMark {
+        high_water_mark: tenure_core::recovery::HighWaterMark {
             term: 2,
             grant: 3,
-            lineage: tenure_core::recovery::Lineage(9),
-            signature: tenure_core::recovery::Signature([7; 16]),
+            lineage: tenure_core::records::Lineage(9),
+            signature: tenure_core::records::Signature([7; 16]),
             ..Default::default()
         },
         number: 3,
@@ -272,7 +277,7 @@ pub(super) fn grant(control_loss: ControlLoss) -> Grant {
         drift_permille: 8,
         control_loss,
         pledge_max: Millis(1_500),
-        lifecycle: tenure_core::Lifecycle::Active,
+        lifecycle: tenure_core::records::Lifecycle::Active,
         directives: wishes.map(directive).collect(),
     }
 }
@@ -317,8 +322,10 @@ fn session_messages_round_trip() {
     assert_eq!(there_and_back::<v1::PledgeRequest, _>(&pledge), Ok(pledge));
 }
 
-fn self_tests() -> tenure_core::SelfTests {
-    use tenure_core::{Endpoint, Fault, FaultKind, InstanceRole, Note, ProxyStatus, ServiceName};
+fn self_tests() -> tenure_core::failover::SelfTests {
+    use tenure_core::failover::{Fault, FaultKind, ProxyStatus};
+    use tenure_core::records::InstanceRole;
+    use tenure_core::values::{Endpoint, Note, ServiceName};
     let (service, other) = (ServiceName::new("cache").unwrap(), NodeId(2));
     let (address, why) = (
         Endpoint::new("10.0.0.1:7400").unwrap(),
@@ -339,7 +346,7 @@ fn self_tests() -> tenure_core::SelfTests {
             other,
         },
     ];
-    tenure_core::SelfTests {
+    tenure_core::failover::SelfTests {
         faults: kinds
             .map(|kind| Fault {
                 kind,

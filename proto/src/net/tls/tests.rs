@@ -2,7 +2,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use tenure_core::access::Principal;
-use tenure_core::{Revision, ServerId};
+use tenure_core::values::{Revision, ServerId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 

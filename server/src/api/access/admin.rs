@@ -6,7 +6,9 @@ use tenure_core::access::{
     AccessCommand, AccessRole, Fingerprint, Identity, JOIN_TOKEN_LASTS_MAX, JoinTokenRecord,
     Principal, Rights,
 };
-use tenure_core::{Endpoint, Millis, NodeRef, ServiceName, State, Timestamp, UserName};
+use tenure_core::records::NodeRef;
+use tenure_core::state::State;
+use tenure_core::values::{Endpoint, Millis, ServiceName, Timestamp, UserName};
 use tenure_identity::{JoinToken, PrivateKey, Signer, fingerprint};
 use tenure_proto::v1;
 use tenure_storage::work;
@@ -177,7 +179,7 @@ fn role(text: &str) -> Result<AccessRole, Status> {
     AccessRole::parse(text).ok_or_else(|| {
         refusal::invalid(format!(
             "role: must be one of {}",
-            tenure_core::wording::join(&AccessRole::ALL, ", ")
+            tenure_core::values::grammar::join(&AccessRole::ALL, ", ")
         ))
     })
 }

@@ -2,7 +2,9 @@
 
 use std::{net::IpAddr, time::Duration};
 use tenure_core::access::{AccessCommand, AccessRole, Denied, Fingerprint, KeyEntry, Principal};
-use tenure_core::{Ask, Endpoint, Incarnation, NodeId, NodeName, Note, Revision, State, Subject};
+use tenure_core::records::Subject;
+use tenure_core::state::{Ask, State};
+use tenure_core::values::{Endpoint, Incarnation, NodeId, NodeName, Note, Revision};
 use tenure_identity::{Presented, PublicKey, Signer, Succession, canonical_host, fingerprint};
 use tenure_proto::v1;
 use tokio::{net::lookup_host, time::timeout};
@@ -226,7 +228,12 @@ impl Service {
         }
         let signer = self.signer().await?;
         // A thief could start this request early, and finish it after its key was replaced.
-        refusal::unless_allowed(&self.consensus, &caller, tenure_core::Ask::Read, "to renew")?;
+        refusal::unless_allowed(
+            &self.consensus,
+            &caller,
+            tenure_core::state::Ask::Read,
+            "to renew",
+        )?;
         let what = AccessCommand::Renew {
             of: of.clone(),
             expected: Revision(request.expected),

@@ -6,7 +6,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tenure_core::access::{AccessCommand, Denied, Fingerprint, KeyEntry, Principal};
-use tenure_core::{Command, Millis, ServerStatus, State};
+use tenure_core::records::ServerStatus;
+use tenure_core::state::{Command, State};
+use tenure_core::values::Millis;
 use tenure_identity::PrivateKey;
 use tenure_storage::work;
 use tokio::time::{Instant, sleep};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tenure_core::State;
 use tenure_core::access::{AccessRole, Denied, Principal, Rights};
+use tenure_core::state::State;
 use tenure_proto::v1::who_response::Entry;
 
 use crate::clock;

@@ -7,11 +7,10 @@ use crate::caller::Author;
 use crate::caller::Caller;
 use crate::control::ControlError;
 use std::{sync::Arc, time::Duration};
-use tenure_core::{Ask, Zone};
-use tenure_core::{
-    Command, Done, Epoch, Phase, Receipt, RequestId, ServiceName, State,
-    controller::{Moved, OperatorRequest},
-};
+use tenure_core::failover::controller::{Moved, OperatorRequest};
+use tenure_core::records::{Phase, Receipt};
+use tenure_core::state::{Ask, Command, Done, RequestId, State};
+use tenure_core::values::{Epoch, ServiceName, Zone};
 use tenure_proto::v1;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -49,7 +48,7 @@ fn without_history(command: &Command) -> Option<String> {
         ..
     } = command
     {
-        let ids = tenure_core::wording::join(&Vec::from_iter(in_sync), ", ");
+        let ids = tenure_core::values::grammar::join(&Vec::from_iter(in_sync), ", ");
         return Some(format!(
             "set the in-sync nodes of {service} in epoch {epoch:#} to the node ids {ids}"
         ));
@@ -123,10 +122,12 @@ impl Service {
             let lease = lease.plus(lease);
             let usual = lease.plus(automation.survey).plus(automation.switchover);
             match state.services().get(&service).map(|service| service.policy) {
-                Some(tenure_core::Policy::Primary(primary)) if primary.stateless => {
+                Some(tenure_core::records::Policy::Primary(primary)) if primary.stateless => {
                     usual.plus(primary.stop_timeout())
                 }
-                Some(tenure_core::Policy::Primary(primary)) => usual.plus(primary.switchover_ms),
+                Some(tenure_core::records::Policy::Primary(primary)) => {
+                    usual.plus(primary.switchover_ms)
+                }
                 Some(_) | None => usual,
             }
         });

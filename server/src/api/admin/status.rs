@@ -8,15 +8,15 @@ use crate::control::{Control, ControlError};
 use crate::{caller::Author, clock};
 use futures::future::join_all;
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
-use tenure_core::{
-    Ask, DiskUsage, Finding, LogIndex, LogState, Millis, Note, Problem, ServerId, ServiceName,
-    Severity, State, Subject,
-    access::AccessProblem,
-    controller::{Blocker, Controller},
-    stopping,
-    story::{self, Story},
-    summary::{Quorum, ServiceSummary, ServingState},
-};
+use tenure_core::access::AccessProblem;
+use tenure_core::failover::controller::Controller;
+use tenure_core::failover::decision::Blocker;
+use tenure_core::health::story::{self, Story};
+use tenure_core::health::summary::{Quorum, ServiceSummary, ServingState};
+use tenure_core::health::{DiskUsage, Finding, LogState, Problem, Severity, stopping};
+use tenure_core::records::Subject;
+use tenure_core::state::{Ask, State};
+use tenure_core::values::{LogIndex, Millis, Note, ServerId, ServiceName};
 use tenure_proto::v1;
 use tokio::{
     sync::Mutex,
@@ -506,7 +506,9 @@ fn primary(state: &State, summary: &ServiceSummary) -> Option<v1::PrimaryStatus>
         .get(&now.service)
         .map(|service| service.policy);
     let mode = match policy {
-        Some(tenure_core::Policy::Primary(policy)) if !policy.stateless => Some(policy.mode.into()),
+        Some(tenure_core::records::Policy::Primary(policy)) if !policy.stateless => {
+            Some(policy.mode.into())
+        }
         Some(_) | None => None,
     };
     Some(v1::PrimaryStatus {
@@ -602,7 +604,7 @@ pub(super) fn own_log(consensus: &Consensus) -> v1::RaftStatusResponse {
         directory_lost,
         settings_off: consensus.own_settings().off(),
         disk_error: consensus.disk_error().unwrap_or_default(),
-        feature_level: tenure_core::Settings::FEATURE_LEVEL_SUPPORTED,
+        feature_level: tenure_core::records::Settings::FEATURE_LEVEL_SUPPORTED,
         unreached: consensus.links().unreached(),
         uptime_ms: Millis::from(consensus.links().started.elapsed()).0,
         clock_ms: clock::wall().0,

@@ -8,7 +8,7 @@ use axum::extract::Request;
 use axum::response::Response;
 use axum::routing::{Route, future::RouteFuture};
 use futures::future::{BoxFuture, Either};
-use tenure_core::Ask;
+use tenure_core::state::Ask;
 use tonic::Status;
 use tonic::codegen::Service;
 

@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use axum::http::{HeaderMap, header::USER_AGENT};
 use tenure_core::access::{Denied, Fingerprint, Principal};
-use tenure_core::{Revision, Subject};
+use tenure_core::records::Subject;
+use tenure_core::values::Revision;
 use tenure_identity::Presented;
 use tonic::Status;
 

@@ -1,6 +1,6 @@
 //! The right that each gRPC method requires. A method without a row reaches no handler.
 
-use tenure_core::Ask;
+use tenure_core::state::Ask;
 
 use crate::config::Surface;
 

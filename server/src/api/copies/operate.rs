@@ -4,8 +4,10 @@ use super::{Service, bounded, check_kind, rebalance_step};
 use crate::api::{command, parse, refusal};
 use crate::caller::Author;
 use std::collections::BTreeMap;
-use tenure_core::copies::{CopiesCommand, ItemId, ItemName, rebalance::rebalance};
-use tenure_core::{NodeId, ServiceName, State};
+use tenure_core::copies::rebalance::rebalance;
+use tenure_core::copies::{CopiesCommand, ItemId, ItemName};
+use tenure_core::state::State;
+use tenure_core::values::{NodeId, ServiceName};
 use tenure_proto::v1;
 use tonic::Status;
 

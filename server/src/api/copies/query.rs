@@ -6,7 +6,8 @@ use crate::hub::DiskReport;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tenure_core::copies::{Catalog, CopiesRefusal, Item, ItemName, Located, Reader};
-use tenure_core::{NodeId, ServiceName, State, Zone};
+use tenure_core::state::State;
+use tenure_core::values::{NodeId, ServiceName, Zone};
 use tenure_proto::{copies as wire, v1};
 use tonic::Status;
 

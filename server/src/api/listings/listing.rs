@@ -3,10 +3,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use tenure_core::{
-    Endpoint, Epoch, Instance, InstanceRole, Millis, NodeName, ServiceKind, ServiceName, State,
-    Zone,
-};
+use tenure_core::records::{Instance, InstanceRole, ServiceKind};
+use tenure_core::state::State;
+use tenure_core::values::{Endpoint, Epoch, Millis, NodeName, ServiceName, Zone};
 use tokio::time::Instant;
 
 /// A client that hears "no primary" sleeps, or caches the answer. Most failovers end sooner than
@@ -223,10 +222,11 @@ fn is_replica(state: &State, instance: &Instance) -> bool {
 mod tests {
     use super::*;
     use std::sync::Arc;
-    use tenure_core::{
-        Assignment, Attributes, Health, Incarnation, NodeId, NodeRecord, Note, Policy,
-        PrimaryPolicy, Record, Report, Revision, Service,
+    use tenure_core::records::{
+        Assignment, Health, NodeRecord, Policy, PrimaryPolicy, Report, Service,
     };
+    use tenure_core::state::Record;
+    use tenure_core::values::{Attributes, Incarnation, NodeId, Note, Revision};
 
     /// Two instances with these roles. The node whose number equals the epoch is assigned.
     fn state(
@@ -250,7 +250,7 @@ mod tests {
                 labels: Attributes::default(),
                 weight: 100,
                 incarnation: Incarnation(1),
-                lifecycle: tenure_core::Lifecycle::Active,
+                lifecycle: tenure_core::records::Lifecycle::Active,
                 reason: Note::default(),
                 created,
                 modified,

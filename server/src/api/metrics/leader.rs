@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::controller::{Blocker, Controller, ServiceForecast};
-use tenure_core::decision::{Replica, ReplicaState};
-use tenure_core::story::Story;
-use tenure_core::{Finding, OrderKind, Problem, ServiceKind, ServiceName, Severity, Subject};
+use tenure_core::copies::OrderKind;
+use tenure_core::failover::controller::Controller;
+use tenure_core::failover::decision::{Blocker, Replica, ReplicaState};
+use tenure_core::health::story::Story;
+use tenure_core::health::{Finding, Problem, ServiceForecast, Severity};
+use tenure_core::records::{ServiceKind, Subject};
+use tenure_core::values::ServiceName;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 

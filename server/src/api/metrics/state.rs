@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tenure_core::copies::Catalog;
-use tenure_core::{HookName, NodeId, Phase, Policy, Scope, Service, ServiceName, State};
+use tenure_core::records::{Phase, Policy, Scope, Service};
+use tenure_core::state::State;
+use tenure_core::values::{HookName, NodeId, ServiceName};
 use tokio::task::coop::consume_budget;
 
 use crate::clock;

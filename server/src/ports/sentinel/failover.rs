@@ -4,8 +4,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use tenure_core::ServiceName;
-use tenure_core::controller::BlockerKind;
+use tenure_core::failover::decision::BlockerKind;
+use tenure_core::values::ServiceName;
 use tenure_proto::refusal;
 use tenure_proto::v1::{SwitchoverRequest, admin_client::AdminClient};
 use tokio::time::timeout;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::{Digest, ServerId, ServiceName};
+use tenure_core::values::{Digest, ServerId, ServiceName};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::records::{self, Counts};

@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tenure_core::{Subject, access::Denied};
+use tenure_core::access::Denied;
+use tenure_core::records::Subject;
 
 use super::credentials::SentinelLogin;
 use super::resp::{Reply, Word, text};

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use tenure_client::Target;
-use tenure_core::ServerId;
+use tenure_core::values::ServerId;
 use testkit::power_loss::{Treatment, image::Image};
 
 use super::{Failure, Run};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_core::State;
+use tenure_core::state::State;
 
 use super::{DRILL, FORM_WITHIN, Failure, LIARS, OPERATOR, Run};
 use crate::disasters::{Disaster, Restore};

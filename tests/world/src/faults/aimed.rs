@@ -3,7 +3,7 @@
 
 use super::guards::start_agent;
 use crate::world::World;
-use tenure_core::{Millis, Moment};
+use tenure_core::values::{Millis, Moment};
 
 /// How long the second fault waits for its event.
 const WITHIN: Millis = Millis(4_000);

@@ -5,7 +5,9 @@ use super::{
     setting::{has_broken_clocks, is_named_by_hand},
 };
 use crate::world::{Place, World};
-use tenure_core::{Automation, Command, Millis, Mode, NodeId, Note, Scope};
+use tenure_core::records::{Automation, Mode, Scope};
+use tenure_core::state::Command;
+use tenure_core::values::{Millis, NodeId, Note};
 
 /// Every node of a node's zone loses its power.
 pub fn zone_lost(world: &mut World, node: u64) {
@@ -166,7 +168,7 @@ pub fn change_service_lease(world: &mut World) {
     }
     let services = world.state.services().values();
     let with_primary =
-        services.filter(|service| service.kind() == tenure_core::ServiceKind::Primary);
+        services.filter(|service| service.kind() == tenure_core::records::ServiceKind::Primary);
     let names: Vec<_> = with_primary.map(|service| service.name.clone()).collect();
     let service = world.dice.pick(names).expect("not empty");
     let lease = world
@@ -225,7 +227,7 @@ pub fn back_up_or_restore(world: &mut World) {
         let backup = world.dice.pick(world.backups.clone());
         // No agent may be there to tell the operator of an earlier restore.
         let above = match world.dice.percent(30) {
-            true => tenure_core::Era(0),
+            true => tenure_core::values::Era(0),
             false => world.state.era(),
         };
         world.restore_above(backup.expect("there is one"), above);

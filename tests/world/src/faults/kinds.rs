@@ -9,10 +9,11 @@ use crate::{
     store::Process,
     world::{Place, Weather, World},
 };
-use tenure_core::{
-    Command, Lifecycle, Millis, NodeId, NodeRef, Note, PinKind, agent::AgentInput,
-    copies::RebalanceStep,
-};
+use tenure_core::copies::RebalanceStep;
+use tenure_core::failover::agent::AgentInput;
+use tenure_core::records::{Lifecycle, NodeRef, PinKind};
+use tenure_core::state::Command;
+use tenure_core::values::{Millis, NodeId, Note};
 
 type Fault = fn(&mut World, u64, u64);
 /// A fault's weight, its name, and the function that injects it.

@@ -2,7 +2,7 @@
 
 use super::kinds::{FAULTS, FaultKind};
 use crate::{Dice, world::World};
-use tenure_core::Millis;
+use tenure_core::values::Millis;
 
 /// One fault, and the pause after it.
 #[derive(Debug, Clone)]

@@ -18,7 +18,8 @@ use std::{
     ops::RangeInclusive,
     panic::{AssertUnwindSafe, catch_unwind},
 };
-use tenure_core::{Millis, Mode};
+use tenure_core::records::Mode;
+use tenure_core::values::Millis;
 
 /// A copy of the world is left to settle after one in this many steps. Each trial costs as much as
 /// several steps.

@@ -5,10 +5,11 @@ use crate::{
     store::Flavor,
     world::{Setup, World, policy},
 };
-use tenure_core::{
-    Automation, ControlLoss, CopiesPolicy, Health, Millis, Mode, Policy, PrimaryPolicy,
-    copies::repair::Limits,
+use tenure_core::copies::repair::Limits;
+use tenure_core::records::{
+    Automation, ControlLoss, CopiesPolicy, Health, Mode, Policy, PrimaryPolicy,
 };
+use tenure_core::values::Millis;
 
 /// In one of this many seeds, clocks jump. Checks that depend on clocks are skipped there.
 const BROKEN_CLOCKS: u64 = 16;
@@ -129,7 +130,7 @@ pub fn setting(seed: u64) -> Setup {
         };
     }
     if dice.percent(20) {
-        let equals = Policy::default_for(tenure_core::ServiceKind::Peers);
+        let equals = Policy::default_for(tenure_core::records::ServiceKind::Peers);
         setup = setup.with("web-server", equals, &(1..=nodes).collect::<Vec<_>>());
     }
     (setup.flavor, setup.copy_time) = stores(seed);

@@ -2,7 +2,8 @@
 //! decided, for longer than any timeout.
 
 use crate::world::{Place, Stall, World};
-use tenure_core::{Command, Millis};
+use tenure_core::state::Command;
+use tenure_core::values::Millis;
 
 /// How long a stall that is aimed at a proposal waits for it.
 const PROPOSED_WITHIN: Millis = Millis(6_000);

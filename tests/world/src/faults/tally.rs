@@ -3,7 +3,7 @@
 use super::at_once::Sum;
 use crate::world::{Outages, World};
 use std::{collections::BTreeMap, time::Duration};
-use tenure_core::Completeness;
+use tenure_core::records::Completeness;
 
 /// The events that must occur, given enough runs.
 pub const SOMETIMES: &[&str] = &[
@@ -137,7 +137,7 @@ impl Tally {
                 let is_kept = account.completeness == Completeness::Kept;
                 self.add("primary kept its data", is_kept.into());
                 let is_survivor =
-                    account.completeness.ground() == tenure_core::Ground::BestSurvivor;
+                    account.completeness.ground() == tenure_core::records::Ground::BestSurvivor;
                 self.add("best survivor chosen", is_survivor.into());
                 let lossless = account.completeness.is_lossless();
                 if !lossless {

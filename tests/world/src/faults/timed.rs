@@ -3,7 +3,8 @@
 
 use super::setting::heals_within;
 use crate::world::{Place, Weather, World};
-use tenure_core::{Millis, Mode};
+use tenure_core::records::Mode;
+use tenure_core::values::Millis;
 
 /// An operator names another primary by hand while the agents act on their first grants. Usually
 /// the first primary is unreachable. The log must reject the command once that primary may serve.

@@ -2,12 +2,14 @@
 
 use super::{World, service};
 use std::sync::Arc;
-use tenure_core::{
-    Assignment, Cause, Command, Epoch, Millis, Mode, NodeId, NodeRef, Note, Outcome, Policy,
-    PrimaryPolicy, Receipt, Revision, Service, ServiceName,
-    controller::{Blocker, Explanation, Forecast, Moved, OperatorRequest},
-    decision::{PassedOver, ProofGap},
+use tenure_core::failover::controller::{Moved, OperatorRequest};
+use tenure_core::failover::decision::{Blocker, ProofGap};
+use tenure_core::health::{Explanation, Forecast};
+use tenure_core::records::{
+    Assignment, Cause, Mode, NodeRef, PassedOver, Policy, PrimaryPolicy, Receipt, Service,
 };
+use tenure_core::state::{Command, Outcome};
+use tenure_core::values::{Epoch, Millis, NodeId, Note, Revision, ServiceName};
 
 impl World {
     pub fn assignment_of(&self, service: &ServiceName) -> &Assignment {
@@ -139,7 +141,7 @@ impl World {
     }
 
     /// The findings of the first service and of the nodes, arranged as `tenure status` shows them.
-    pub fn stories(&self) -> Vec<tenure_core::story::Story> {
+    pub fn stories(&self) -> Vec<tenure_core::health::story::Story> {
         let leader = self.leader().expect("a leader");
         let (now, controller) = (self.server_clock(leader), &self.server(leader).controller);
         let own = controller.summarized_health(now, self.wall(), &self.state, &self.services[0]);
@@ -148,7 +150,7 @@ impl World {
             .node_findings(now, self.wall(), &self.state, &[])
             .expect("it leads");
         let all = [health.findings, of_nodes, self.state.findings()].concat();
-        tenure_core::story::tell(&all, &[summary], &std::collections::BTreeMap::new())
+        tenure_core::health::story::tell(&all, &[summary], &std::collections::BTreeMap::new())
     }
 
     /// The current hold of the first service.

@@ -4,8 +4,9 @@
 
 use super::{Place, World};
 use crate::store::{Flavor, Process, common};
-use tenure_core::decision::{Activity, SwitchoverStep};
-use tenure_core::{Lifecycle, Millis, Mode, NodeId, PinKind, Position};
+use tenure_core::failover::decision::{Activity, SwitchoverStep};
+use tenure_core::records::{Lifecycle, Mode, PinKind};
+use tenure_core::values::{Millis, NodeId, Position};
 
 /// The time for retries and for late answers to a survey.
 const RETRIES: Millis = Millis(4_000);

@@ -2,10 +2,9 @@
 
 use super::World;
 use std::collections::{BTreeMap, BTreeSet};
-use tenure_core::{
-    Assignment, Completeness, Considered, Epoch, FenceProof, Millis, Moment, Position,
-    agent::{AgentInput, WriteRight},
-};
+use tenure_core::failover::agent::{AgentInput, WriteRight};
+use tenure_core::records::{Assignment, Completeness, Considered, FenceProof};
+use tenure_core::values::{Epoch, Millis, Moment, Position};
 
 /// The pause before an agent repeats a fence that has failed.
 const FENCE_AGAIN: Millis = Millis(50);

@@ -1,6 +1,6 @@
 //! The drift of the clocks of servers and nodes.
 
-use tenure_core::Moment;
+use tenure_core::values::Moment;
 
 /// The time on a clock that runs `permille` thousandths too fast.
 pub fn drifted(real: Moment, permille: i64) -> Moment {

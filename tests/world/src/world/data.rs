@@ -2,7 +2,7 @@
 
 use super::{Event, Place, World, checks::Ack, prober::Taken};
 use crate::store::Process;
-use tenure_core::{Moment, NodeId};
+use tenure_core::values::{Moment, NodeId};
 
 impl World {
     pub(super) fn data(&mut self) {

@@ -12,12 +12,12 @@ use crate::store::Process;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
-use tenure_core::agent::AgentInput;
-use tenure_core::store::{
+use tenure_core::failover::agent::AgentInput;
+use tenure_core::failover::store::{
     AdmittedStep, Conclusion, FenceKind, Goal, Halt, LoopTime, Maintenance, Observation, Proof,
     Pursuit, Reconciliation, RepairRound, RequestError, StepOutcome, StoreRequest, Turn,
 };
-use tenure_core::{Millis, Moment, Note, Position, ServiceName};
+use tenure_core::values::{Millis, Moment, Note, Position, ServiceName};
 
 /// How often a driver observes its store.
 const LOOK: Millis = Millis(40);

@@ -4,7 +4,8 @@
 
 use super::{Event, Place, World, clocks::drifted};
 use std::collections::BTreeSet;
-use tenure_core::{Millis, Moment, ServerId, controller::ControllerInput};
+use tenure_core::failover::controller::ControllerInput;
+use tenure_core::values::{Millis, Moment, ServerId};
 
 /// No other leader is elected for this long after a leader's message.
 pub const RAFT_LEASE: Millis = Millis(140);

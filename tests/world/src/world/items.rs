@@ -8,15 +8,14 @@ mod damage;
 use super::{Place, World};
 use crate::store::Process;
 use std::collections::{BTreeMap, BTreeSet};
-use tenure_core::{
-    CopyOrder, Moment, NodeId, OrderKind, OrderProgress, OrderReport, Outcome, StorageNodeStatus,
+use tenure_core::copies::{
+    Catalog, Checksum, CopiesCommand, CopyOrder, CopyState, Item, ItemName, OrderKind,
+    OrderProgress, OrderReport, RebalanceStep, Removing, Reported, Stage, StorageNodeStatus,
     StoredCopy,
-    agent::AgentInput,
-    copies::{
-        Catalog, Checksum, CopiesCommand, CopyState, Item, ItemName, RebalanceStep, Removing,
-        Reported, Stage,
-    },
 };
+use tenure_core::failover::agent::AgentInput;
+use tenure_core::state::Outcome;
+use tenure_core::values::{Moment, NodeId};
 
 /// How many items there are.
 const ITEMS: u64 = 12;
@@ -366,7 +365,9 @@ impl World {
             return OrderProgress::Failed("it has other data".to_owned());
         };
         if self.dice.percent(20) {
-            let due = self.now.after(tenure_core::Millis(self.dice.below(3_000)));
+            let due = self
+                .now
+                .after(tenure_core::values::Millis(self.dice.below(3_000)));
             self.items
                 .local_store(node)
                 .fetching

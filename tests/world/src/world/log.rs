@@ -4,10 +4,10 @@
 
 use super::{Event, Place, World};
 use std::collections::BTreeMap;
-use tenure_core::{
-    Command, Envelope, Millis, Moment, Note, Outcome, Policy, controller::ControllerInput,
-    invariants,
-};
+use tenure_core::failover::controller::ControllerInput;
+use tenure_core::records::Policy;
+use tenure_core::state::{Command, Envelope, Outcome, invariants};
+use tenure_core::values::{Millis, Moment, Note};
 
 /// Outside a stall, the leader hears after this time that a proposal's outcome is unknown.
 const PROPOSAL_TIMEOUT: Millis = Millis(1_000);
@@ -259,7 +259,7 @@ impl World {
     }
 
     /// Whether the mode of the service asks for acknowledgements.
-    pub(super) fn is_strict_of(&self, service: &tenure_core::ServiceName) -> bool {
+    pub(super) fn is_strict_of(&self, service: &tenure_core::values::ServiceName) -> bool {
         let of = self.state.services().get(service);
         of.is_some_and(
             |service| matches!(service.policy, Policy::Primary(policy) if policy.mode.acks() > 0),

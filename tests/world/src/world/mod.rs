@@ -43,12 +43,12 @@ use queue::{Event, Queue};
 use restores::Ghost;
 use servers::Server;
 use std::collections::{BTreeMap, BTreeSet};
-use tenure_core::{
-    Millis, Moment, ServiceName, State, Timestamp,
-    agent::AgentInput,
-    controller::{Blocker, Moved},
-    store::Shape,
-};
+use tenure_core::failover::agent::AgentInput;
+use tenure_core::failover::controller::Moved;
+use tenure_core::failover::decision::Blocker;
+use tenure_core::failover::store::Shape;
+use tenure_core::state::State;
+use tenure_core::values::{Millis, Moment, ServiceName, Timestamp};
 use watching::Watching;
 
 /// How often leaders get a tick.

@@ -7,11 +7,11 @@
 
 use super::World;
 use std::fmt::{Debug, Display};
-use tenure_core::store::{
+use tenure_core::failover::store::{
     Aspect, Attempt, FenceKind, Goal, Intent, Next, Observation, Observed, Proof, Repairs,
     RequestError, StoreRequest, Upkeep, in_one_step,
 };
-use tenure_core::{Epoch, Millis, Note, Position};
+use tenure_core::values::{Epoch, Millis, Note, Position};
 
 /// One instance of the world.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -124,7 +124,7 @@ pub fn refused(why: &str) -> RequestError {
 #[derive(Clone, Default)]
 pub struct OneStep {
     /// By node: how the history compared when the instance was last told to follow.
-    rejoins: std::collections::BTreeMap<u64, tenure_core::Rejoin>,
+    rejoins: std::collections::BTreeMap<u64, tenure_core::records::Rejoin>,
 }
 
 pub struct OneStepFacts {

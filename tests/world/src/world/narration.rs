@@ -2,10 +2,10 @@
 
 use super::World;
 use std::fmt::Write as _;
-use tenure_core::{
-    Command, Epoch, InstanceRole, Moment, Outcome, Position, Receipt,
-    store::{Aspect, FenceKind, Goal, Proof, RequestError, StoreRequest},
-};
+use tenure_core::failover::store::{Aspect, FenceKind, Goal, Proof, RequestError, StoreRequest};
+use tenure_core::records::{InstanceRole, Receipt};
+use tenure_core::state::{Command, Outcome};
+use tenure_core::values::{Epoch, Moment, Position};
 
 /// One line. Consecutive equal lines of one actor are merged.
 #[derive(Clone)]
@@ -259,7 +259,7 @@ fn sentence(command: &Command) -> String {
     kind.to_owned()
 }
 
-fn names(nodes: &std::collections::BTreeSet<tenure_core::NodeId>) -> String {
+fn names(nodes: &std::collections::BTreeSet<tenure_core::values::NodeId>) -> String {
     let all: Vec<String> = nodes.iter().map(|node| format!("n{node}")).collect();
     if all.is_empty() {
         "nobody".to_owned()

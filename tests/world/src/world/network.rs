@@ -2,7 +2,7 @@
 
 use super::{Event, World};
 use std::collections::{BTreeMap, BTreeSet};
-use tenure_core::{Millis, Moment};
+use tenure_core::values::{Millis, Moment};
 
 /// A host on the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,17 +3,19 @@
 use super::{Event, Place, World, clocks::drifted, model::At};
 use crate::store::Store;
 use std::{collections::BTreeMap, rc::Rc};
-use tenure_core::{
-    Command, Endpoint, Era, Incarnation, Member, Millis, Moment, NodeId, NodeRef, Outcome,
-    PledgeRequest, ServiceName,
-    agent::{Agent, AgentInput, AgentOutput, PersistentState, Start},
-    store::Reporter,
+use tenure_core::failover::PledgeRequest;
+use tenure_core::failover::agent::{Agent, AgentInput, AgentOutput, PersistentState, Start};
+use tenure_core::failover::store::Reporter;
+use tenure_core::records::NodeRef;
+use tenure_core::state::{Command, Outcome};
+use tenure_core::values::{
+    Endpoint, Era, Incarnation, Member, Millis, Moment, NodeId, ServiceName,
 };
 
 #[derive(Clone)]
 pub struct Node {
     /// What a thief of the node's key changes in each heartbeat.
-    pub lie: Option<fn(&mut tenure_core::Heartbeat)>,
+    pub lie: Option<fn(&mut tenure_core::failover::Heartbeat)>,
     pub agent: Option<Agent>,
     /// The agent's session. Events for an earlier session are dropped.
     pub session: u64,

@@ -2,11 +2,14 @@
 
 use super::{Event, World};
 use std::rc::Rc;
-use tenure_core::{
-    Command, Epoch, Grant, Health, Heartbeat, Incarnation, InstanceRole, InstanceStatus, Member,
-    Millis, Moment, NodeId, NodeRef, PledgeRequest, Presence, PrimaryState, Report, State,
-    agent::AgentInput, controller::ControllerInput,
+use tenure_core::failover::agent::AgentInput;
+use tenure_core::failover::controller::ControllerInput;
+use tenure_core::failover::{
+    Grant, Heartbeat, InstanceStatus, PledgeRequest, Presence, PrimaryState,
 };
+use tenure_core::records::{Health, InstanceRole, NodeRef, Report};
+use tenure_core::state::{Command, State};
+use tenure_core::values::{Epoch, Incarnation, Member, Millis, Moment, NodeId};
 
 /// After this long without a heartbeat, a server lets another process speak for a member.
 const SILENT: Millis = Millis(3_000);
@@ -225,9 +228,9 @@ impl World {
             permits: Vec::new(),
             has_uncovered_pledges: false,
             linked: false,
-            data: Some(tenure_core::DataId(1)),
+            data: Some(tenure_core::values::DataId(1)),
             stalled: Millis(0),
-            writes: tenure_core::Writes::Unknown,
+            writes: tenure_core::failover::Writes::Unknown,
             sees_primary: None,
             reaches: None,
             rebuild: None,

@@ -8,7 +8,8 @@
 use super::{Place, World, availability::Excuse};
 use crate::store::Process;
 use std::{collections::BTreeMap, fmt};
-use tenure_core::{Millis, Mode};
+use tenure_core::records::Mode;
+use tenure_core::values::Millis;
 
 /// Clients write every few milliseconds, so this long without an acknowledgement is an outage.
 const SILENCE: Millis = Millis(100);

@@ -4,10 +4,9 @@
 use super::{Place, Weather, World, outages::Sight};
 use crate::store::Process;
 use std::collections::{BTreeMap, BTreeSet};
-use tenure_core::{
-    Epoch, FenceProof, Finding, Lifecycle, Millis, Mode, Moment, NodeId, PinKind, Policy, Problem,
-    Severity, decision::Evidence, stopping,
-};
+use tenure_core::health::{Finding, Problem, Severity, stopping};
+use tenure_core::records::{Evidence, FenceProof, Lifecycle, Mode, PinKind, Policy};
+use tenure_core::values::{Epoch, Millis, Moment, NodeId};
 
 /// How often the prober compares the health with the stores.
 const EVERY: Millis = Millis(100);

@@ -2,10 +2,10 @@
 
 use super::model::At;
 use std::{cmp::Reverse, collections::BinaryHeap, rc::Rc};
-use tenure_core::{
-    Grant, Heartbeat, Member, Moment, Outcome, PledgeRequest,
-    store::{Proof, RequestError, StoreRequest},
-};
+use tenure_core::failover::store::{Proof, RequestError, StoreRequest};
+use tenure_core::failover::{Grant, Heartbeat, PledgeRequest};
+use tenure_core::state::Outcome;
+use tenure_core::values::{Member, Moment};
 
 /// A request as the driver has received it.
 #[derive(Clone)]

@@ -2,12 +2,11 @@
 
 use super::{Event, Place, World, elections::Voter};
 use std::{collections::BTreeSet, rc::Rc};
-use tenure_core::{
-    Command, Endpoint, Envelope, Era, Heartbeat, Member, Millis, NodeId, Note, Restore, ServerId,
-    State,
-    controller::{Controller, ControllerInput, ControllerOutput},
-    recovery::RecoveryNeeds,
-};
+use tenure_core::failover::Heartbeat;
+use tenure_core::failover::controller::{Controller, ControllerInput, ControllerOutput};
+use tenure_core::health::RecoveryNeeds;
+use tenure_core::state::{Command, Envelope, Restore, State};
+use tenure_core::values::{Endpoint, Era, Member, Millis, NodeId, Note, ServerId};
 
 /// An old leader with a quorum of other old servers. Its log commits at once.
 #[derive(Clone)]
@@ -32,8 +31,8 @@ impl World {
     }
 
     /// The restored log never has the receipt of a promotion that the old leader makes.
-    fn note_unseen_loss(&mut self, command: &tenure_core::Command) {
-        if let tenure_core::Command::Promote {
+    fn note_unseen_loss(&mut self, command: &tenure_core::state::Command) {
+        if let tenure_core::state::Command::Promote {
             service, account, ..
         } = command
             && !account.completeness.is_lossless()
@@ -53,8 +52,8 @@ impl World {
         let restore = Restore {
             actor: Note::default(),
             stamp: self.wall(),
-            lineage: tenure_core::recovery::Lineage(self.state.recovery().lineage.0 + 1),
-            identities: tenure_core::RestoredIdentities::Keep,
+            lineage: tenure_core::records::Lineage(self.state.recovery().lineage.0 + 1),
+            identities: tenure_core::state::RestoredIdentities::Keep,
             above,
             gone: BTreeSet::new(),
         };

@@ -7,11 +7,13 @@ use super::{
     non_members::Seat,
 };
 use std::{collections::BTreeMap, rc::Rc};
-use tenure_core::decision::Notice;
-use tenure_core::{
-    Grant, Heartbeat, Member, Millis, Moment, ServerId, State,
-    controller::{Controller, ControllerInput, ControllerOutput, OperatorRequest, ServerContext},
+use tenure_core::failover::controller::{
+    Controller, ControllerInput, ControllerOutput, OperatorRequest, ServerContext,
 };
+use tenure_core::failover::decision::Notice;
+use tenure_core::failover::{Grant, Heartbeat};
+use tenure_core::state::State;
+use tenure_core::values::{Member, Millis, Moment, ServerId};
 
 #[derive(Clone)]
 pub struct Server {

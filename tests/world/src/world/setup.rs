@@ -2,9 +2,11 @@
 
 use super::{MakeDriver, ONE_STEP, World, nodes::Node};
 use crate::store::{Flavor, Store};
-use tenure_core::{
-    Attributes, Automation, Command, Endpoint, Epoch, Incarnation, Millis, Mode, NodeId, NodeName,
-    NodeRef, Note, Outcome, Policy, PrimaryPolicy, Revision, ServiceName, Settings, Zone,
+use tenure_core::records::{Automation, Mode, NodeRef, Policy, PrimaryPolicy, Settings};
+use tenure_core::state::{Command, Outcome};
+use tenure_core::values::{
+    Attributes, Endpoint, Epoch, Incarnation, Millis, NodeId, NodeName, Note, Revision,
+    ServiceName, Zone,
 };
 
 /// The name of the default service.

@@ -2,8 +2,9 @@
 
 use super::{Event, Place, World, model::At};
 use crate::store::{Flavor, Process, Store, compare};
-use tenure_core::store::FenceKind;
-use tenure_core::{Endpoint, Epoch, Millis, NodeId, Position, Rejoin, ServiceName};
+use tenure_core::failover::store::FenceKind;
+use tenure_core::records::Rejoin;
+use tenure_core::values::{Endpoint, Epoch, Millis, NodeId, Position, ServiceName};
 
 impl World {
     pub fn index(&self, service: &ServiceName) -> usize {
@@ -34,7 +35,7 @@ impl World {
             .iter_mut()
             .filter_map(|node| node.stores[0].as_mut())
         {
-            store.facts.program = Some(tenure_core::ProgramLease::Released);
+            store.facts.program = Some(tenure_core::records::ProgramLease::Released);
             store.stop_time = stop_time;
         }
     }

@@ -4,7 +4,8 @@
 use super::World;
 use crate::Dice;
 use std::collections::BTreeMap;
-use tenure_core::{Event, Key, Record, Revision, Ring, State};
+use tenure_core::state::{Event, Key, Record, Ring, State};
+use tenure_core::values::Revision;
 
 /// The ring is small, so that a slow watcher misses events.
 const EVENTS_MAX: usize = 12;

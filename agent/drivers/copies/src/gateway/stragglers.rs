@@ -8,7 +8,7 @@ use super::{Gathered, PendingReplies, Reply, STRAGGLERS_WITHIN, gather_with};
 use crate::peer::Peer;
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, time::Duration};
-use tenure_core::NodeId;
+use tenure_core::values::NodeId;
 use tokio::time::Instant;
 
 const REMEMBERED_FOR: Duration = Duration::from_secs(10);
@@ -87,7 +87,7 @@ mod tests {
         let peers = [1, 2, 3].map(|number| Peer {
             node: NodeId(number),
             name: number.to_string(),
-            endpoint: tenure_core::Endpoint::new("host:1").unwrap(),
+            endpoint: tenure_core::values::Endpoint::new("host:1").unwrap(),
         });
         let reply = |(peer, takes)| async move {
             sleep(takes).await;

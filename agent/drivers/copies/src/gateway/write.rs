@@ -15,7 +15,8 @@ use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
 use std::{collections::BTreeMap, time::Duration};
 use tenure_client::copies::{ItemRefusal, Reported};
-use tenure_core::{copies::ItemName, wording::counted};
+use tenure_core::copies::ItemName;
+use tenure_core::values::grammar::counted;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 

@@ -3,7 +3,7 @@
 use crate::{Error, ErrorKind};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use tenure_core::Timestamp;
+use tenure_core::values::Timestamp;
 
 /// The object id that stands for a missing ref.
 pub(crate) const ZERO: &str = "0000000000000000000000000000000000000000";

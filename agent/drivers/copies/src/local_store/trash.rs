@@ -11,7 +11,8 @@ use crate::item::{StoredVersion, VersionId, escape, unescape};
 use crate::peer::TrashEntry;
 use crate::{Error, ErrorKind, ItemKind, git};
 use std::{fs, path::PathBuf, time::SystemTime};
-use tenure_core::{Timestamp, copies::ItemName};
+use tenure_core::copies::ItemName;
+use tenure_core::values::Timestamp;
 
 /// One copy in the trash.
 struct TrashedCopy {

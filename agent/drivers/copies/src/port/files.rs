@@ -10,7 +10,8 @@ use crate::{
 };
 use axum::body::Body;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, header, http::request::Parts};
-use tenure_core::{access::ItemRight, copies::ItemName};
+use tenure_core::access::ItemRight;
+use tenure_core::copies::ItemName;
 
 /// Answers one request. `path` is decoded, and has no leading slash.
 pub(super) async fn serve_http(

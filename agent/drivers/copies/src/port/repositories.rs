@@ -13,7 +13,8 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures::StreamExt;
 use hyper::{Method, Request, Response, header::CONTENT_TYPE, http::request::Parts};
-use tenure_core::{access::ItemRight, copies::ItemName};
+use tenure_core::access::ItemRight;
+use tenure_core::copies::ItemName;
 
 /// What a Git client asks for.
 struct GitRequest {

@@ -8,7 +8,7 @@ use crate::stream::IDLE_MAX;
 use crate::{Error, ErrorKind, ItemKind};
 use axum::body::Body;
 use std::sync::Arc;
-use tenure_core::{CopyOrder, OrderKind, copies::ItemName};
+use tenure_core::copies::{CopyOrder, ItemName, OrderKind};
 use tokio::time::timeout;
 
 impl StorageServer {

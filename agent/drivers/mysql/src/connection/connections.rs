@@ -11,7 +11,7 @@ use std::time::Duration;
 use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::process::pid::LocalProcess;
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::process::is_same;

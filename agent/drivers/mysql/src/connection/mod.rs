@@ -16,7 +16,7 @@ use mysql_async::{Conn, DriverError, Error, IoError, OptsBuilder, Value};
 use tenure_agent::driver::net::{Address, ConnectionError, Denial, PortOwner, unconnected};
 use tenure_agent::driver::settings::Tls;
 use tenure_client::store::WriteAccess;
-use tenure_core::{Endpoint, Epoch};
+use tenure_core::values::{Endpoint, Epoch};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::rustls;

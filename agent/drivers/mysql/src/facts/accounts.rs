@@ -154,8 +154,8 @@ fn changes(found: &[Account], spec: &AccountSpec, rules: AccountRules<'_>) -> Ve
 
 /// The account with which the instance at an endpoint logs in at its primary. The name contains a
 /// digest of the endpoint, because MySQL allows only short names.
-pub(crate) fn replica_user(endpoint: &tenure_core::Endpoint) -> String {
-    let mut digest = tenure_core::Digest::new();
+pub(crate) fn replica_user(endpoint: &tenure_core::values::Endpoint) -> String {
+    let mut digest = tenure_core::values::Digest::new();
     digest.update(endpoint.as_str().as_bytes());
     format!("{REPLICA_PREFIX}{digest}")
 }
@@ -271,8 +271,8 @@ mod tests {
 
     #[test]
     fn each_replica_has_its_own_account_with_a_short_name() {
-        let one = replica_user(&tenure_core::Endpoint::new("10.0.0.1:3306").unwrap());
-        let other = replica_user(&tenure_core::Endpoint::new("10.0.0.2:3306").unwrap());
+        let one = replica_user(&tenure_core::values::Endpoint::new("10.0.0.1:3306").unwrap());
+        let other = replica_user(&tenure_core::values::Endpoint::new("10.0.0.2:3306").unwrap());
         assert!(one != other && one.len() <= 32, "{one}");
     }
 }

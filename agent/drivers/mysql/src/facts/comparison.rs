@@ -1,6 +1,6 @@
 //! Compares the data of an instance with a primary's, and finds where their histories fork.
 
-use tenure_core::Rejoin;
+use tenure_core::records::Rejoin;
 
 use super::dialect::Dialect;
 use super::errant::ErrantTransactions;

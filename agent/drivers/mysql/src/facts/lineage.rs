@@ -6,7 +6,7 @@
 //! transactions ([`super::gtid`]). Two instances with the same epoch hold prefixes of what one
 //! primary wrote.
 
-use tenure_core::{Ancestor, Epoch, HistoryId, Position};
+use tenure_core::values::{Ancestor, Epoch, HistoryId, Position};
 
 use super::gtid::Gtids;
 use super::row::Row;

@@ -30,8 +30,9 @@ use tenure_agent::driver::release::OperatorSettings;
 use tenure_agent::driver::runs::{LoadedData, RunRecord, WriteKeeping};
 use tenure_agent::driver::settings::OnDiverged;
 use tenure_client::store::StoreError;
-use tenure_core::store::{Observation, Observed, Precondition};
-use tenure_core::{CopyNeed, Endpoint, Epoch, Position, Unmanaged};
+use tenure_core::failover::store::{Observation, Observed, Precondition};
+use tenure_core::records::{CopyNeed, Unmanaged};
+use tenure_core::values::{Endpoint, Epoch, Position};
 
 use accounts::AccountChange;
 use comparison::Comparison;

@@ -215,7 +215,7 @@ impl SemiSync {
         } else if self.timeout < SEMI_TIMEOUT {
             format!(
                 "it falls back to asynchronous after {}",
-                tenure_core::Millis(self.timeout)
+                tenure_core::values::Millis(self.timeout)
             )
         } else if !self.alone {
             "it does not wait when too few replicas are attached".to_owned()

@@ -3,7 +3,7 @@
 use tenure_agent::driver::former_primary::FormerState;
 use tenure_agent::driver::net::{endpoint_of, host_and_port};
 use tenure_client::store::StoreError;
-use tenure_core::{Endpoint, Epoch};
+use tenure_core::values::{Endpoint, Epoch};
 
 use super::dialect::Dialect;
 use super::gtid::Gtids;

@@ -12,7 +12,7 @@
 //!   MySQL the agent sends one. In MariaDB that commit would wait behind the first. This deadlock
 //!   stops every write, so the agent disconnects the clients.
 
-use tenure_core::{Millis, Moment};
+use tenure_core::values::{Millis, Moment};
 
 use super::timer::Timer;
 use crate::facts::Deadlock;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use tenure_core::{Endpoint, Millis, Moment, wording::size};
+use tenure_core::values::grammar::size;
+use tenure_core::values::{Endpoint, Millis, Moment};
 
 /// How far a copy is. A clone and an operator's program begin with the last stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

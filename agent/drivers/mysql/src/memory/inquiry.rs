@@ -9,8 +9,9 @@ use std::time::Duration;
 use tenure_agent::driver::former_primary::OldClientsAction;
 use tenure_agent::driver::health::LimitAction;
 use tenure_client::store::StoreError;
-use tenure_core::store::{Aspect, Goal};
-use tenure_core::{Endpoint, Epoch, Millis, Moment, Unmanaged};
+use tenure_core::failover::store::{Aspect, Goal};
+use tenure_core::records::Unmanaged;
+use tenure_core::values::{Endpoint, Epoch, Millis, Moment};
 
 use super::stuck::RetryDue;
 use super::{Effect, Memory, Registered, probe_wait};

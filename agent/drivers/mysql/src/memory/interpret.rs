@@ -5,8 +5,8 @@
 use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::members::ReplicaLinks;
 use tenure_agent::driver::runs::{LoadedData, ProcessChange};
-use tenure_core::store::{Aspect, Goal};
-use tenure_core::{Endpoint, Millis, Moment, Position, ReplicaKind};
+use tenure_core::failover::store::{Aspect, Goal, ReplicaKind};
+use tenure_core::values::{Endpoint, Millis, Moment, Position};
 
 use super::copy_progress::CopyStage;
 use super::inquiry::Inquiry;

@@ -3,10 +3,10 @@
 use tenure_agent::driver::health::ProbeStatus;
 use tenure_agent::driver::rejoin::RESEED;
 use tenure_client::store::{StoreError, warn};
-use tenure_core::store::{Observation, Observed, Withheld};
-use tenure_core::{
-    AckControl, Attributes, Health, InstanceFacts, Millis, Moment, Note, OptOut, Position, Presence,
-};
+use tenure_core::failover::Presence;
+use tenure_core::failover::store::{Observation, Observed, Withheld};
+use tenure_core::records::{AckControl, Health, InstanceFacts, OptOut};
+use tenure_core::values::{Attributes, Millis, Moment, Note, Position};
 
 use super::link_error::LinkError;
 use super::{Effect, Memory};

@@ -1,6 +1,6 @@
 //! Recognises a replica that stops again and again at the same transaction.
 
-use tenure_core::{Millis, Moment};
+use tenure_core::values::{Millis, Moment};
 
 use crate::facts::Retry;
 use crate::facts::accounts::REPLICA_PREFIX;

@@ -2,7 +2,7 @@
 
 use tenure_agent::driver::rejoin::{COPY, RejoinPermission};
 use tenure_agent::driver::{InstanceAt, LongStepState};
-use tenure_core::store::Intent;
+use tenure_core::failover::store::Intent;
 
 use super::*;
 use crate::answers::{Answers, CopyFiles, ObservedAnswers, Question, ServerAnswers};

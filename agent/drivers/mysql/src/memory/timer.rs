@@ -1,6 +1,6 @@
 //! Lets a check happen at most once in an interval.
 
-use tenure_core::{Millis, Moment};
+use tenure_core::values::{Millis, Moment};
 
 /// When a check happened last.
 #[derive(Debug, Default, Clone, Copy)]

@@ -6,8 +6,11 @@ use std::sync::Arc;
 
 use tenure_agent::driver::InstanceAt;
 use tenure_agent::driver::former_primary::Deposal;
-use tenure_core::store::{Aspect, Goal, Observation, Observed, RequestError, StoreRequest};
-use tenure_core::{Endpoint, Health, Moment, Position};
+use tenure_core::failover::store::{
+    Aspect, Goal, Observation, Observed, RequestError, StoreRequest,
+};
+use tenure_core::records::Health;
+use tenure_core::values::{Endpoint, Moment, Position};
 use tenure_world::store::Process;
 use tenure_world::world::World;
 use tenure_world::world::model::refused;

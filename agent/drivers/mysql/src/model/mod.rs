@@ -42,11 +42,12 @@ mod transactions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use tenure_core::store::{
+use tenure_core::failover::store::{
     Aspect, Attempt, FenceKind, Goal, Next, Observation, Repairs, RequestError, StoreRequest,
     Upkeep,
 };
-use tenure_core::{Endpoint, Epoch, Millis, Moment, Policy, Position};
+use tenure_core::records::Policy;
+use tenure_core::values::{Endpoint, Epoch, Millis, Moment, Position};
 use tenure_world::Dice;
 use tenure_world::store::Store;
 use tenure_world::world::World;

@@ -7,8 +7,8 @@ use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::health::ProbeStatus;
 use tenure_agent::driver::members::{LinkClaim, ReplicaLink, ReplicaLinks};
 use tenure_client::store::StoreError;
-use tenure_core::Endpoint;
-use tenure_core::store::{Aspect, Goal, RequestError};
+use tenure_core::failover::store::{Aspect, Goal, RequestError};
+use tenure_core::values::Endpoint;
 use tenure_world::world::model::refused;
 use tenure_world::world::{World, node_of};
 

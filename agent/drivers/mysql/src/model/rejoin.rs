@@ -8,8 +8,8 @@ use std::path::PathBuf;
 
 use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::rejoin::RejoinPermit;
-use tenure_core::store::RequestError;
-use tenure_core::{Endpoint, Millis, Moment};
+use tenure_core::failover::store::RequestError;
+use tenure_core::values::{Endpoint, Millis, Moment};
 use tenure_world::store::{Process, common};
 use tenure_world::world::model::refused;
 use tenure_world::world::{World, node_of};

@@ -1,7 +1,7 @@
 //! What the servers do without a step: they restart, connect to their primaries, and apply their
 //! relay logs.
 
-use tenure_core::{Millis, NodeId};
+use tenure_core::values::{Millis, NodeId};
 use tenure_world::store::{Process, common};
 use tenure_world::world::World;
 
@@ -24,7 +24,7 @@ impl Sql {
             let store = world.node_mut(node).stores[self.service].as_mut().unwrap();
             let server = &mut instance.server;
             if server.restarts != store.restarts {
-                store.pause(tenure_core::Moment(0), None);
+                store.pause(tenure_core::values::Moment(0), None);
                 server.restarted(&self.transactions, store);
                 if store.log.is_empty() {
                     // A new data directory has a new `server_uuid`. MariaDB's `server_id` is in the

@@ -4,7 +4,7 @@
 //! The log of the `Store` has all that the server has received. It has applied the first
 //! [`Server::applied`] entries, and the others are its relay log.
 
-use tenure_core::{Millis, Moment};
+use tenure_core::values::{Millis, Moment};
 use tenure_world::store::Store;
 
 use super::transactions::{GtidState, Transactions, uuid};

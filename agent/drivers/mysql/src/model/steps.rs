@@ -1,8 +1,8 @@
 //! What each step does to a server.
 
 use tenure_agent::driver::former_primary::{Deposal, DeposalAction, DeposalLook, FormerState};
-use tenure_core::store::{FenceKind, RequestError, StoreRequest};
-use tenure_core::{Endpoint, Epoch, Millis, NodeId, Position};
+use tenure_core::failover::store::{FenceKind, RequestError, StoreRequest};
+use tenure_core::values::{Endpoint, Epoch, Millis, NodeId, Position};
 use tenure_world::store::Process;
 use tenure_world::world::model::refused;
 use tenure_world::world::{World, node_of};

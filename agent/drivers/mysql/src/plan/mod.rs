@@ -19,8 +19,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tenure_agent::driver::rejoin::{COPY, RejoinPermit};
-use tenure_core::store::{Aspect, Attempt, Goal, Intent, Next, Proof, StepKind};
-use tenure_core::{CopyNeed, Endpoint, Epoch, Position};
+use tenure_core::failover::store::{Aspect, Attempt, Goal, Intent, Next, Proof, StepKind};
+use tenure_core::records::CopyNeed;
+use tenure_core::values::{Endpoint, Epoch, Position};
 
 use crate::facts::comparison::Comparison;
 use crate::facts::events::{Event, EventName};
@@ -258,6 +259,6 @@ fn still_applying(facts: &Facts) -> Next<Step> {
         .collect();
     Next::NotYet(format!(
         "the replica is applying its relay log, with {} left{stopped}",
-        tenure_core::wording::counted(own.lag(), "transaction")
+        tenure_core::values::grammar::counted(own.lag(), "transaction")
     ))
 }

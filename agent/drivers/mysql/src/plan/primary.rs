@@ -13,8 +13,8 @@
 use std::time::Duration;
 
 use tenure_agent::driver::members::{MembersAction, MembersProgress};
-use tenure_core::store::{Attempt, Intent, Next, Proof, StepKind};
-use tenure_core::{Epoch, Position};
+use tenure_core::failover::store::{Attempt, Intent, Next, Proof, StepKind};
+use tenure_core::values::{Epoch, Position};
 
 use super::rejoin::RESET;
 use super::repairs::ending_non_members;

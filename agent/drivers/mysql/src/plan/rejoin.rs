@@ -22,8 +22,9 @@ use tenure_agent::driver::rejoin::{
     RejoinMethod, RejoinPermission, SavedWrites, SetAside, needs_operator,
 };
 use tenure_agent::driver::settings::OnDiverged;
-use tenure_core::store::{Next, Planned, Precondition, StepKind, StoreVersion};
-use tenure_core::{CopyNeed, Endpoint, Epoch, Rejoin, wording};
+use tenure_core::failover::store::{Next, Planned, Precondition, StepKind, StoreVersion};
+use tenure_core::records::{CopyNeed, Rejoin};
+use tenure_core::values::{Endpoint, Epoch, grammar};
 
 use super::replica::Choice;
 use super::{Step, take};
@@ -170,7 +171,7 @@ impl Choice<'_> {
             return Diagnosis::not_compared(why, set_aside);
         };
         let writes = match tail.filter(|tail| tail.is_complete) {
-            Some(tail) => wording::counted(tail.transactions, "errant transaction").to_string(),
+            Some(tail) => grammar::counted(tail.transactions, "errant transaction").to_string(),
             None => "errant transactions".to_owned(),
         };
         let data = OwnData::Extra {
@@ -193,7 +194,7 @@ impl Choice<'_> {
         let saved = tail.path.clone().map(|path| SavedWrites {
             what: format!(
                 "{} {which}",
-                wording::counted(tail.transactions, "transaction")
+                grammar::counted(tail.transactions, "transaction")
             ),
             bytes: tail.bytes,
             path,

@@ -6,7 +6,9 @@
 use std::time::Duration;
 
 use tenure_agent::driver::rejoin::{COPY, RejoinPermission};
-use tenure_core::store::{Intent, Maintenance, Planned, Repair, Repairs, StepKind, Upkeep};
+use tenure_core::failover::store::{
+    Intent, Maintenance, Planned, Repair, Repairs, StepKind, Upkeep,
+};
 
 use super::{Step, has_copy_ended};
 use crate::facts::dialect::Dialect;

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use tenure_core::store::{Attempt, Intent, Next, StepKind};
-use tenure_core::{Endpoint, Epoch};
+use tenure_core::failover::store::{Attempt, Intent, Next, StepKind};
+use tenure_core::values::{Endpoint, Epoch};
 
 use super::{Step, await_applied, fence, still_applying, take};
 use crate::facts::comparison::{Comparison, compare};

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use tenure_agent::driver::process::StartFacts;
 use tenure_agent::driver::settings::OnDiverged;
 use tenure_client::store::StoreError;
-use tenure_core::store::{
+use tenure_core::failover::store::{
     Acks, Intents, Maintenance, Planned, Precondition, PrimaryGoal, Repair, Upkeep,
 };
-use tenure_core::{Millis, Rejoin, Timestamp};
+use tenure_core::records::Rejoin;
+use tenure_core::values::{Millis, Timestamp};
 
 use super::rejoin::REWIND;
 use super::*;
@@ -280,7 +281,7 @@ fn follow() -> Wanted {
         goal: Goal::Replica {
             epoch: Epoch(2),
             primary: endpoint("primary"),
-            kind: tenure_core::ReplicaKind::Member,
+            kind: tenure_core::failover::store::ReplicaKind::Member,
         },
         aspect: Aspect::Role,
     }
@@ -905,7 +906,7 @@ fn a_stopped_instance_is_started_unless_its_data_are_being_replaced() {
             ..Stopped::default()
         };
         change(&mut stopped);
-        let seen = Box::new(tenure_core::store::Observation::nothing());
+        let seen = Box::new(tenure_core::failover::store::Observation::nothing());
         assert_eq!(repairs_in_words(&Reading::Stopped(stopped, seen)), *wanted);
     }
 }

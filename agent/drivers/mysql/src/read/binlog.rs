@@ -427,7 +427,7 @@ pub(crate) mod tests {
     #[test]
     fn the_agents_own_statements_are_recognised() {
         let gtids = Gtids::read(Dialect::MariaDb, "0-1-5").unwrap();
-        let epoch = crate::sql::write_epoch(tenure_core::Epoch(7), &gtids);
+        let epoch = crate::sql::write_epoch(tenure_core::values::Epoch(7), &gtids);
         let statements = epoch.text().split(';').map(str::trim);
         let changes = statements.filter(|text| !is_frame(text.as_bytes()));
         let changes: Vec<&str> = changes.collect();

@@ -5,7 +5,8 @@ use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::process::Supervisor;
 use tenure_agent::driver::settings::TlsCheck;
 use tenure_client::store::StoreError;
-use tenure_core::{Epoch, TestWrite};
+use tenure_core::records::TestWrite;
+use tenure_core::values::Epoch;
 use tokio::time::timeout;
 
 use crate::connection::{Connections, On};

@@ -20,8 +20,9 @@ use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::members::{LinkClaim, ReplicaLink, ReplicaLinks};
 use tenure_agent::driver::net::ConnectionError;
 use tenure_client::store::StoreError;
-use tenure_core::store::{Aspect, Goal};
-use tenure_core::{Endpoint, Presence};
+use tenure_core::failover::Presence;
+use tenure_core::failover::store::{Aspect, Goal};
+use tenure_core::values::Endpoint;
 use tokio::time::timeout;
 
 use crate::answers::{

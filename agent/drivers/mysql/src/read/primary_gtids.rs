@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 

@@ -11,8 +11,8 @@ use std::time::Duration;
 use tenure_agent::driver::datadir::{NEW, beside};
 use tenure_agent::driver::disk::free_space;
 use tenure_client::store::StoreError;
-use tenure_core::Endpoint;
-use tenure_core::store::Precondition;
+use tenure_core::failover::store::Precondition;
+use tenure_core::values::Endpoint;
 use tokio::time::timeout;
 
 use super::copy_record::next_aside;

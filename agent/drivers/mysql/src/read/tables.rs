@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tenure_agent::driver::net::ConnectionError;
 use tenure_client::store::StoreError;
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 

@@ -21,7 +21,7 @@ use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::process::program::{CommandSpec, run};
 use tenure_agent::driver::process::{Owner, RunningProgram, failed};
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tokio::process::ChildStdin;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};

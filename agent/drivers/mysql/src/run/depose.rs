@@ -6,7 +6,7 @@ use std::time::Duration;
 use tenure_agent::driver::former_primary::{DeposalLook, FormerPrimary, FormerState};
 use tenure_agent::driver::net::ConnectionError;
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::Epoch;
+use tenure_core::values::Epoch;
 
 use crate::connection::{Connections, On};
 use crate::facts::dialect::Dialect;

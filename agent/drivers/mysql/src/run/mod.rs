@@ -19,7 +19,7 @@ use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::process::KillOrder;
 use tenure_agent::driver::{datadir, helper};
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::Position;
+use tenure_core::values::Position;
 
 use crate::Mysql;
 use crate::facts::dialect::Dialect;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tenure_agent::driver::former_primary::Deposal;
 use tenure_agent::driver::net::ConnectionError;
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::{Endpoint, Epoch};
+use tenure_core::values::{Endpoint, Epoch};
 use tokio::time::Instant;
 
 use super::depose::FormerMysql;

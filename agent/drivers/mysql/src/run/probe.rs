@@ -5,7 +5,7 @@
 
 use tenure_agent::driver::health::{ProbeOutcome, ProbeWriter};
 use tenure_agent::driver::net::ConnectionError;
-use tenure_core::Epoch;
+use tenure_core::values::Epoch;
 
 use crate::connection::{Connection, Connector};
 

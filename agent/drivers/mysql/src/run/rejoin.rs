@@ -10,7 +10,7 @@ use tenure_agent::driver::net::{ConnectionError, host_and_port};
 use tenure_agent::driver::rejoin::{RESEED, RejoinPermit, prune_saved, saved_name};
 use tenure_agent::driver::settings::OnDiverged;
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::{Endpoint, Epoch};
+use tenure_core::values::{Endpoint, Epoch};
 
 use super::copy::{Job, rate_limit};
 use super::tail::TailSpec;

@@ -10,7 +10,7 @@ use tenure_agent::driver::disk::create_private_directory;
 use tenure_agent::driver::helper::{self, Helper};
 use tenure_agent::driver::net::host_and_port;
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tenure_host::pinned::Pinned;
 
 use crate::connection::tls;

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use tenure_core::{Ancestor, Digest, Epoch, HistoryId, Position};
+use tenure_core::values::{Ancestor, Digest, Epoch, HistoryId, Position};
 
 use super::wal::{Lsn, SegmentRange, SegmentSize};
 
@@ -222,7 +222,7 @@ impl History {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use tenure_core::Comparison;
+    use tenure_core::values::Comparison;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_agent::driver::rejoin::SavedWrites;
-use tenure_core::{Millis, Moment};
+use tenure_core::values::{Millis, Moment};
 
 /// The pause after a failure doubles from the first to the longest.
 const FIRST_PAUSE: Millis = Millis(250);

@@ -18,8 +18,9 @@ use tenure_agent::driver::health::ProbeStatus;
 use tenure_agent::driver::rejoin::{PendingRejoin, SavedWrites};
 use tenure_agent::driver::release::OperatorSettings;
 use tenure_agent::driver::runs::RunRecord;
-use tenure_core::store::Observation;
-use tenure_core::{CopyNeed, Endpoint, Epoch, Position};
+use tenure_core::failover::store::Observation;
+use tenure_core::records::CopyNeed;
+use tenure_core::values::{Endpoint, Epoch, Position};
 
 use crate::settings::Settings;
 use jobs::{Job, Jobs};

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use tenure_agent::driver::net::host_and_port;
-use tenure_core::store::PrimaryGoal;
-use tenure_core::{Digest, Endpoint, Epoch, ReplicaKind};
+use tenure_core::failover::store::{PrimaryGoal, ReplicaKind};
+use tenure_core::values::{Digest, Endpoint, Epoch};
 
 /// How every name of the agents begins.
 pub(crate) const PREFIX: &str = "tenure_";

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::Deserialize;
 use tenure_agent::driver::ShownPorts;
-use tenure_core::wording;
+use tenure_core::values::grammar;
 
 /// How many names a message has room for.
 const NAMED_MAX: usize = 3;
@@ -121,8 +121,8 @@ impl Sessions {
         let clients = BTreeSet::from_iter(all.iter().map(client));
         Some(format!(
             "{} of {}, such as pid {}",
-            wording::counted(all.len(), "session"),
-            wording::listed(&Vec::from_iter(clients.into_iter().take(NAMED_MAX))),
+            grammar::counted(all.len(), "session"),
+            grammar::listed(&Vec::from_iter(clients.into_iter().take(NAMED_MAX))),
             all.first()?.pid
         ))
     }

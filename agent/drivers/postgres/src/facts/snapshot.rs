@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tenure_core::{Endpoint, Position};
+use tenure_core::values::{Endpoint, Position};
 
 use super::history::History;
 use super::names::{PREFIX, StandbyList, slot_of, slot_of_name};

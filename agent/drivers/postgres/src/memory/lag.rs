@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use tenure_core::{Millis, Moment};
+use tenure_core::values::{Millis, Moment};
 
 use crate::facts::snapshot::Snapshot;
 use crate::facts::wal::Lsn;

@@ -1,11 +1,10 @@
 //! Says what the core must know of an instance: its role, its health, and its problems.
 
 use tenure_agent::driver::health::ProbeStatus;
-use tenure_core::store::{Observation, Observed};
-use tenure_core::{
-    AckControl, Attributes, Health, InstanceFacts, Millis, Moment, Note, OptOut, Presence, Unfit,
-    Unmanaged, wording,
-};
+use tenure_core::failover::Presence;
+use tenure_core::failover::store::{Observation, Observed};
+use tenure_core::records::{AckControl, Health, InstanceFacts, OptOut, Unfit, Unmanaged};
+use tenure_core::values::{Attributes, Millis, Moment, Note, grammar};
 
 use super::Memory;
 use crate::conninfo;
@@ -132,7 +131,7 @@ impl Memory {
         if !facts.lower_limits.is_empty() {
             return Some(format!(
                 "this standby would exit if it were promoted, because {}. Raise that, and restart it",
-                wording::listed(&facts.lower_limits)
+                grammar::listed(&facts.lower_limits)
             ));
         }
         // A failover could not detach it, and would wait for that.
@@ -274,7 +273,7 @@ impl Memory {
                     .filter(|slot| is_lost(slot))
                     .map(|slot| slot.name.clone()),
             );
-            (!lost.is_empty()).then(|| wording::listed(&lost))
+            (!lost.is_empty()).then(|| grammar::listed(&lost))
         };
         if !own.in_recovery {
             let lost = names(&own.slots, &|slot| !slot.fails_over)?;

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use tenure_client::store::StoreError;
-use tenure_core::store::{Aspect, FenceKind, Goal, StoreRequest};
-use tenure_core::{CopyNeed, Epoch, Millis, Moment, Position};
+use tenure_core::failover::store::{Aspect, FenceKind, Goal, StoreRequest};
+use tenure_core::records::CopyNeed;
+use tenure_core::values::{Epoch, Millis, Moment, Position};
 
 use super::{HANDS_OVER_FOR, Memory};
 use crate::facts::jobs::{Job, JobOutput};

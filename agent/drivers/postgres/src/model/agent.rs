@@ -5,10 +5,12 @@ use std::rc::Rc;
 
 use tenure_agent::driver::health::ProbeStatus;
 use tenure_client::store::StoreError;
-use tenure_core::store::{
+use tenure_core::failover::Presence;
+use tenure_core::failover::store::{
     Aspect, Attempt, FenceKind, Goal, Next, Observation, RequestError, StoreRequest,
 };
-use tenure_core::{Endpoint, Health, Millis, Position, Presence};
+use tenure_core::records::Health;
+use tenure_core::values::{Endpoint, Millis, Position};
 use tenure_world::store::Process;
 use tenure_world::world::model::refused;
 use tenure_world::world::{World, node_of};

@@ -36,11 +36,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use tenure_agent::driver::InstanceAt;
-use tenure_core::store::{
+use tenure_core::failover::store::{
     Aspect, Attempt, FenceKind, Goal, Next, Observation, Repairs, RequestError, StoreRequest,
     Upkeep,
 };
-use tenure_core::{Endpoint, Epoch, Millis, Moment, Position};
+use tenure_core::values::{Endpoint, Epoch, Millis, Moment, Position};
 use tenure_world::Dice;
 use tenure_world::store::Store;
 use tenure_world::world::World;

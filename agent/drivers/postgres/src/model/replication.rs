@@ -5,7 +5,7 @@
 
 use std::rc::Rc;
 
-use tenure_core::{Endpoint, Epoch, Millis, NodeId};
+use tenure_core::values::{Endpoint, Epoch, Millis, NodeId};
 use tenure_world::store::{Process, common};
 use tenure_world::world::{World, node_of};
 

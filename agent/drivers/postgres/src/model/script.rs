@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use tenure_core::store::{
-    Acks, Aspect, Attempt, FenceKind, Goal, Maintenance, Next, PrimaryGoal, StoreRequest, Upkeep,
+use tenure_core::failover::store::{
+    Acks, Aspect, Attempt, FenceKind, Goal, Maintenance, Next, PrimaryGoal, ReplicaKind,
+    StoreRequest, Upkeep,
 };
-use tenure_core::{Endpoint, Epoch, Millis, Mode, NodeId, ReplicaKind};
+use tenure_core::records::Mode;
+use tenure_core::values::{Endpoint, Epoch, Millis, NodeId};
 use tenure_world::store::Flavor;
 use tenure_world::world::model::Model as _;
 use tenure_world::world::{Setup, World};

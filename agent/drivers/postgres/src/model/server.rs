@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use tenure_core::{Epoch, Millis, Moment};
+use tenure_core::values::{Epoch, Millis, Moment};
 use tenure_world::store::Store;
 
 use crate::facts::history::{History, comment};

@@ -3,8 +3,8 @@
 
 use tenure_agent::driver::rejoin::SavedWrites;
 use tenure_client::store::StoreError;
-use tenure_core::store::RequestError;
-use tenure_core::{Endpoint, Millis, Moment};
+use tenure_core::failover::store::RequestError;
+use tenure_core::values::{Endpoint, Millis, Moment};
 use tenure_world::store::{Process, common};
 use tenure_world::world::model::refused;
 use tenure_world::world::{World, node_of};

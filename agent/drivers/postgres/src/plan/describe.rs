@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use tenure_core::wording;
+use tenure_core::values::grammar;
 
 use super::Step;
 
@@ -14,7 +14,7 @@ impl fmt::Display for Step {
             Self::EndRecovery(_) => write!(f, "ending a recovery that waits for more WAL"),
             Self::Configure(values) => {
                 let names = Vec::from_iter(values.keys().map(|setting| setting.name()));
-                write!(f, "setting {}", wording::listed(&names))
+                write!(f, "setting {}", grammar::listed(&names))
             }
             Self::StartFenced => write!(f, "creating standby.signal"),
             Self::WritePassfile => write!(f, "writing the standby's password file"),

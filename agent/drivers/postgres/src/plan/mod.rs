@@ -13,8 +13,9 @@ use std::time::Duration;
 
 use tenure_agent::driver::datadir::Aside;
 use tenure_agent::driver::rejoin::RejoinPermit;
-use tenure_core::store::{Aspect, Attempt, Goal, Next, Proof, StepKind};
-use tenure_core::{CopyNeed, Endpoint, Epoch, Millis};
+use tenure_core::failover::store::{Aspect, Attempt, Goal, Next, Proof, StepKind};
+use tenure_core::records::CopyNeed;
+use tenure_core::values::{Endpoint, Epoch, Millis};
 
 use crate::facts::jobs::Job;
 use crate::facts::snapshot::Values;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tenure_agent::driver::members::{MembersAction, MembersProgress};
-use tenure_core::store::{Aspect, Attempt, Next, PrimaryGoal, Proof, StepKind};
-use tenure_core::{Millis, wording};
+use tenure_core::failover::store::{Aspect, Attempt, Next, PrimaryGoal, Proof, StepKind};
+use tenure_core::values::{Millis, grammar};
 
 use super::{
     RELOADS_WITHIN, REQUEST_LASTS, SOON, Step, configure, detach, unsettled, wait, wanted,
@@ -74,7 +74,7 @@ fn await_promotion(facts: &Facts, attempt: &Attempt<Step>) -> Next<Step> {
     }
     Next::NotYet(format!(
         "the server is ending its recovery, with {} of WAL left to replay",
-        wording::size(wal.end().beyond(wal.replayed))
+        grammar::size(wal.end().beyond(wal.replayed))
     ))
 }
 

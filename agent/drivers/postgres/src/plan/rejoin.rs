@@ -14,8 +14,9 @@ use tenure_agent::driver::rejoin::{
     RejoinPermission, SetAside, needs_operator,
 };
 use tenure_agent::driver::settings::OnDiverged;
-use tenure_core::store::{Attempt, Intent, Next, StepKind};
-use tenure_core::{CopyNeed, Endpoint, Epoch, ReplicaKind, wording};
+use tenure_core::failover::store::{Attempt, Intent, Next, ReplicaKind, StepKind};
+use tenure_core::records::CopyNeed;
+use tenure_core::values::{Endpoint, Epoch, grammar};
 
 use super::{SOON, Step, Tail, changes_for, detach, lacks_passfile, unsettled, wait};
 use crate::facts::history::Kinship;
@@ -264,7 +265,7 @@ fn diverged(facts: &Facts, known: &Known, primary: &Snapshot, fork: Lsn) -> Find
     let (own, common) = (&facts.own, &known.settings.common);
     let bytes = own.wal.end().beyond(fork);
     let data = OwnData::Extra {
-        writes: format!("{} of WAL", wording::size(bytes)),
+        writes: format!("{} of WAL", grammar::size(bytes)),
         lacks_writes: primary.wal.end() > fork,
     };
     let is_clash = matches!(

@@ -1,7 +1,7 @@
 //! What the agent does between requests: it starts the server, and restores what it relies on.
 
-use tenure_core::Endpoint;
-use tenure_core::store::{Goal, Next, Planned, Repair, Repairs, StepKind, Upkeep};
+use tenure_core::failover::store::{Goal, Next, Planned, Repair, Repairs, StepKind, Upkeep};
+use tenure_core::values::Endpoint;
 
 use super::rejoin::{Target, replace_unread};
 use super::{Step, lacks_passfile, primary, slots, wanted};

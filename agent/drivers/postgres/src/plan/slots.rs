@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 
 use super::{SlotOrder, Step};
 use crate::facts::jobs::Job;

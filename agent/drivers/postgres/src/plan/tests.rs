@@ -1,9 +1,9 @@
 //! The most important decisions of the plan, each as the steps that it takes at the model's
 //! servers.
 
-use tenure_core::ReplicaKind::{Member, Reader};
-use tenure_core::store::Goal;
-use tenure_core::{Epoch, Millis};
+use tenure_core::failover::store::Goal;
+use tenure_core::failover::store::ReplicaKind::{Member, Reader};
+use tenure_core::values::{Epoch, Millis};
 
 use crate::facts::names::{slot_of, standby_name};
 use crate::model::script::{Script, endpoint, follow, lead};

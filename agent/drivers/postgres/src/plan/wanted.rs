@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tenure_core::store::PrimaryGoal;
+use tenure_core::failover::store::PrimaryGoal;
 
 use crate::facts::Link;
 use crate::facts::names::{PREFIX, StandbyList, slot_of, slot_of_name};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tenure_agent::driver::process::program::{CommandSpec, run};
 use tenure_agent::driver::{DriverFuture, LongStep};
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 
 use super::tail;
 use crate::Postgres;

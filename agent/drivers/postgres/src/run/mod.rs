@@ -11,8 +11,8 @@ use std::time::Duration;
 use tenure_agent::driver::former_primary::Deposal;
 use tenure_agent::driver::net::ConnectionError;
 use tenure_client::store::{FenceResult, StoreError, WriteAccess};
-use tenure_core::Endpoint;
-use tenure_core::store::FenceKind;
+use tenure_core::failover::store::FenceKind;
+use tenure_core::values::Endpoint;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::connection::{Connection, Connector, Error, Session};

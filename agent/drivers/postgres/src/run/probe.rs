@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tenure_agent::driver::health::{ProbeOutcome, ProbeWriter};
 use tenure_agent::driver::net::ConnectionError;
-use tenure_core::Epoch;
+use tenure_core::values::Epoch;
 use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 

@@ -8,7 +8,7 @@ pub(crate) mod protection;
 
 use std::net::IpAddr;
 
-use tenure_core::Epoch;
+use tenure_core::values::Epoch;
 
 use crate::facts::Layout;
 use crate::facts::history::comment;

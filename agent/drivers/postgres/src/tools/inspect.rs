@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use serde::Deserialize;
 use tenure_agent::driver::net::{ConnectionError, Denial, endpoint_of};
 use tenure_agent::driver::{Inspection, InspectionFinding, PASSWORDLESS, PowerCutLoss, Profile};
-use tenure_core::{Endpoint, Mode, wording};
+use tenure_core::records::Mode;
+use tenure_core::values::{Endpoint, grammar};
 
 use crate::connection::{Connector, Depth, Error, Session};
 use crate::conninfo;
@@ -136,7 +137,7 @@ impl Inspected {
         if !details.on_command_line.is_empty() {
             lacks.push(InspectionFinding::critical(format!(
                 "the agent cannot change {}, which the server's command line sets. Restart it without that",
-                wording::listed(&details.on_command_line)
+                grammar::listed(&details.on_command_line)
             )));
         }
         if find_postmaster(&self.own.server).is_none() {
@@ -153,7 +154,7 @@ impl Inspected {
             lacks.push(InspectionFinding::warning(format!(
                 "a failover can lose the commits of {}, whose synchronous_commit does not wait for a standby's disk. \
                  Reset that, or add \"synchronous_commit\" to may_differ in the agents' settings",
-                wording::listed(&details.unwaiting)
+                grammar::listed(&details.unwaiting)
             )));
         }
         if !self.own.status.fsync {

@@ -15,7 +15,7 @@ use tenure_agent::driver::{
     Profile, Protection, ProtectionStage, SettingsError,
 };
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::{Endpoint, Epoch, Position};
+use tenure_core::values::{Endpoint, Epoch, Position};
 
 use crate::connection::{Connector, Depth, Session};
 use crate::facts::Layout;

@@ -9,7 +9,7 @@ use tenure_agent::driver::{
     BarrierOffer, InspectionFinding, LentLogin, Protection, ProtectionStage,
 };
 use tenure_client::store::WriteAccess;
-use tenure_core::wording;
+use tenure_core::values::grammar;
 
 use crate::connection::{Connection, Error};
 use crate::facts::safeguards::{Safeguards, Sessions};
@@ -83,7 +83,7 @@ impl Round<'_> {
     fn risks(&self, found: &Safeguards) -> String {
         let subscriptions = match unwaiting(self.settings, found).as_slice() {
             [] => String::new(),
-            names => format!(" or of the subscription {}", wording::listed(names)),
+            names => format!(" or of the subscription {}", grammar::listed(names)),
         };
         format!("a commit that is cancelled{subscriptions} succeeds without a standby")
     }
@@ -188,7 +188,7 @@ impl Round<'_> {
             format!(
                 "a failover can lose a row of the subscription {} if somebody ends its worker, which lacks the commit \
                  guard, because {why}. Change that if this lasts",
-                wording::listed(&names)
+                grammar::listed(&names)
             )
         }))
     }

@@ -233,7 +233,7 @@ pub(crate) fn shown(value: Option<&Value>) -> String {
     if let Some(items) = value.as_sequence() {
         return format!(
             "a list of {}",
-            tenure_core::wording::counted(items.len(), "value")
+            tenure_core::values::grammar::counted(items.len(), "value")
         );
     }
     match text(value) {

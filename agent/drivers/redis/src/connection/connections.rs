@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tenure_agent::driver::net::ConnectionError;
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tokio::time::timeout;
 
 use super::answer::{Replies, another_run, name};

@@ -13,7 +13,7 @@ use redis::{AsyncConnectionConfig, Pipeline, RedisConnectionInfo};
 use tenure_agent::driver::net::{Address, ConnectionError, Denial, PortOwner};
 use tenure_agent::driver::settings::{Tls, days_left};
 use tenure_client::store::WriteAccess;
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tokio::io::{
     AsyncBufRead, AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite,
     AsyncWriteExt as _, BufReader,

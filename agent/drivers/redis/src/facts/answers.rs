@@ -8,8 +8,8 @@ use tenure_agent::driver::health::ProbeStatus;
 use tenure_agent::driver::process::StartFacts;
 use tenure_agent::driver::release::FoundSettings;
 use tenure_client::store::StoreError;
-use tenure_core::Endpoint;
-use tenure_core::store::Observation;
+use tenure_core::failover::store::Observation;
+use tenure_core::values::Endpoint;
 
 use super::info::{Attached, Replication};
 use super::members::Client;

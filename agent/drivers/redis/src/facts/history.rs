@@ -1,6 +1,6 @@
 //! Compares two data sets by the histories that they belong to.
 
-use tenure_core::Rejoin;
+use tenure_core::records::Rejoin;
 
 use super::info::HistoryPosition;
 

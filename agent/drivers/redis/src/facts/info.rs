@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use tenure_core::{Ancestor, HistoryId, Position};
+use tenure_core::values::{Ancestor, HistoryId, Position};
 
 use super::NOWHERE;
 

@@ -20,8 +20,8 @@ use tenure_agent::driver::health::ProbeStatus;
 use tenure_agent::driver::net::host_and_port;
 use tenure_agent::driver::process::StartFacts;
 use tenure_agent::driver::settings::OnDiverged;
-use tenure_core::store::{Observation, Observed};
-use tenure_core::{Endpoint, Epoch, Position};
+use tenure_core::failover::store::{Observation, Observed};
+use tenure_core::values::{Endpoint, Epoch, Position};
 
 use account::PREFIX;
 use info::{HistoryPosition, Replication};

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use tenure_agent::driver::rejoin::PendingRejoin;
 use tenure_agent::driver::release::{FoundSettings, OperatorSettings};
 use tenure_agent::driver::runs::RunRecord;
-use tenure_core::{Endpoint, Epoch};
+use tenure_core::values::{Endpoint, Epoch};
 
 use super::account::PREFIX;
 use super::received::Received;

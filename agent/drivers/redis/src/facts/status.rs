@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use tenure_agent::driver::former_primary::FormerState;
-use tenure_core::TestWrite;
-use tenure_core::store::Acks;
+use tenure_core::failover::store::Acks;
+use tenure_core::records::TestWrite;
 
 use super::info::{MemoryUse, Persistence, Process, Replication};
 use super::{CLOSED, FENCED};

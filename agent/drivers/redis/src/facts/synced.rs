@@ -6,7 +6,7 @@
 //! `tests/disks.rs` checks both statements on a real Redis.
 
 use serde::{Deserialize, Serialize};
-use tenure_core::TestWrite;
+use tenure_core::records::TestWrite;
 
 use super::status::Status;
 
@@ -45,7 +45,7 @@ impl SyncedWrite {
 mod tests {
     use super::*;
     use crate::facts::info::{Persistence, Replication};
-    use tenure_core::Epoch;
+    use tenure_core::values::Epoch;
 
     /// A primary that syncs each write, and whose latest test write has this number.
     fn syncing(number: u64) -> Status {

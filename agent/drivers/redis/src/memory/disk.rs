@@ -1,6 +1,6 @@
 //! What the files of a Redis are known to have, for the time after its next restart.
 
-use tenure_core::Writes;
+use tenure_core::failover::Writes;
 
 use crate::facts::info::Persistence;
 use crate::facts::status::Status;

@@ -7,8 +7,8 @@ use tenure_agent::driver::former_primary::OldClientsAction;
 use tenure_agent::driver::net::host_and_port;
 use tenure_agent::driver::runs::{LoadedData, ProcessChange, WriteKeeping};
 use tenure_client::store::{Purpose, StoreError};
-use tenure_core::store::{Aspect, Goal};
-use tenure_core::{Endpoint, Epoch, Millis, Moment};
+use tenure_core::failover::store::{Aspect, Goal};
+use tenure_core::values::{Endpoint, Epoch, Millis, Moment};
 
 use super::{Contact, Effect, Memory, elapsed, is_due};
 use crate::connection::answer::another_run;

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::health::ProbeStatus;
 use tenure_client::store::warn;
-use tenure_core::store::Observation;
-use tenure_core::{
-    AckControl, Attributes, Health, InstanceFacts, MemoryLimit, Moment, Note, OptOut, Presence,
-    Unfit, Unmanaged,
+use tenure_core::failover::Presence;
+use tenure_core::failover::store::Observation;
+use tenure_core::records::{
+    AckControl, Health, InstanceFacts, MemoryLimit, OptOut, Unfit, Unmanaged,
 };
+use tenure_core::values::{Attributes, Moment, Note};
 
 use super::Memory;
 use crate::facts::Facts;
@@ -117,7 +118,7 @@ fn rejections(facts: &Facts) -> Option<String> {
         return Some(format!(
             "this replica has rejected {} from its primary, so it lacks writes and is never promoted. Fix the cause \
              that the Redis log names, then rebuild the replica with `tenure service reseed --only`",
-            tenure_core::wording::counted(facts.notes.rejected, "command")
+            tenure_core::values::grammar::counted(facts.notes.rejected, "command")
         ));
     }
     facts.notes.is_count_lost.then(|| {

@@ -5,7 +5,7 @@
 //! longer: for `repl-diskless-sync-delay`, or until another replica has all data. Meanwhile the
 //! replica looks as if its primary did not answer. So the replica's agent asks the primary.
 
-use tenure_core::{Millis, Moment};
+use tenure_core::values::{Millis, Moment};
 
 use super::is_due;
 use crate::facts::info::{Replication, Upstream};

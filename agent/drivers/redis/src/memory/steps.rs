@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tenure_agent::driver::net::host_and_port;
 use tenure_agent::driver::rejoin::RejoinPermit;
-use tenure_core::store::FenceKind;
-use tenure_core::{Endpoint, Epoch, Millis, Moment};
+use tenure_core::failover::store::FenceKind;
+use tenure_core::values::{Endpoint, Epoch, Millis, Moment};
 
 use super::{Effect, Memory};
 use crate::commands::{self, Change, ENDLESS};

@@ -1,7 +1,7 @@
 //! Watches the replication stream over time: how fast it flows, and whether a link that is up still
 //! delivers.
 
-use tenure_core::{Millis, Moment, wording};
+use tenure_core::values::{Millis, Moment, grammar};
 
 use super::is_due;
 use crate::facts::answers::Reply;
@@ -63,7 +63,7 @@ impl StreamWatch {
         Some(format!(
             "repl-backlog-size is {}, which holds less than a second of writes. After a failover, writes may have to \
              wait until a replica has copied all data. Raise it on every instance",
-            wording::size(size)
+            grammar::size(size)
         ))
     }
 

@@ -5,8 +5,8 @@ use tenure_agent::driver::health::ProbeStatus;
 use tenure_agent::driver::runs::RunRecord;
 use tenure_agent::driver::settings::OnDiverged;
 use tenure_client::store::{Purpose, StoreError};
-use tenure_core::store::{Acks, PrimaryGoal};
-use tenure_core::{NodeId, ReplicaKind};
+use tenure_core::failover::store::{Acks, PrimaryGoal, ReplicaKind};
+use tenure_core::values::NodeId;
 
 use super::*;
 use crate::facts::answers::{Answers, Background, Findings, Question, Reply};

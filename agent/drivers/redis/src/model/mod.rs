@@ -24,11 +24,13 @@ use tenure_agent::driver::former_primary::Deposal;
 use tenure_agent::driver::process::StartFacts;
 use tenure_agent::driver::settings::OnDiverged;
 use tenure_client::store::Purpose;
-use tenure_core::store::{
+use tenure_core::failover::Presence;
+use tenure_core::failover::store::{
     Aspect, Attempt, FenceKind, Goal, Intent, Next, Observation, Observed, Repairs, RequestError,
     StoreRequest, Upkeep,
 };
-use tenure_core::{Health, Millis, Moment, Position, Presence};
+use tenure_core::records::Health;
+use tenure_core::values::{Millis, Moment, Position};
 use tenure_world::store::Store;
 use tenure_world::world::World;
 use tenure_world::world::model::{At, Model, refused};

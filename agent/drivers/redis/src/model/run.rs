@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::former_primary::{Deposal, DeposalAction, FormerState};
-use tenure_core::store::RequestError;
-use tenure_core::{Endpoint, Millis, NodeId};
+use tenure_core::failover::store::RequestError;
+use tenure_core::values::{Endpoint, Millis, NodeId};
 use tenure_world::store::Process;
 use tenure_world::world::model::{At, refused};
 use tenure_world::world::{World, node_of};

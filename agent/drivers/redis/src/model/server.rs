@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use tenure_core::store::{FenceKind, RequestError};
-use tenure_core::{Endpoint, Epoch, Millis, Moment, NodeId};
+use tenure_core::failover::store::{FenceKind, RequestError};
+use tenure_core::values::{Endpoint, Epoch, Millis, Moment, NodeId};
 use tenure_world::store::{Process, Store};
 use tenure_world::world::World;
 use tenure_world::world::model::{At, refused};

@@ -10,8 +10,8 @@ mod tuning;
 
 use tenure_agent::driver::members::MembersAction;
 use tenure_agent::driver::rejoin::RejoinPermit;
-use tenure_core::store::{Aspect, Attempt, Goal, Next, PrimaryGoal, Proof, StepKind};
-use tenure_core::{Endpoint, Epoch, Millis};
+use tenure_core::failover::store::{Aspect, Attempt, Goal, Next, PrimaryGoal, Proof, StepKind};
+use tenure_core::values::{Endpoint, Epoch, Millis};
 
 use crate::facts::members::{Admission, Members};
 use crate::facts::notes::Fork;

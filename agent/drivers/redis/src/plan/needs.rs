@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::settings::OnDiverged;
-use tenure_core::Endpoint;
-use tenure_core::store::{Precondition, StoreVersion};
+use tenure_core::failover::store::{Precondition, StoreVersion};
+use tenure_core::values::Endpoint;
 
 use crate::facts::notes::Fork;
 use crate::facts::tail::SaveOutcome;

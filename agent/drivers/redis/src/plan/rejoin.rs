@@ -31,8 +31,9 @@ use tenure_agent::driver::rejoin::{
     self, Acknowledging, Coverage, GoalAge, OwnData, RejoinDecision, RejoinEvidence, RejoinMethod,
     RejoinPermission, SavedWrites, SetAside,
 };
-use tenure_core::store::{Attempt, Next, Planned, StepKind};
-use tenure_core::{Endpoint, Epoch, Rejoin, wording};
+use tenure_core::failover::store::{Attempt, Next, Planned, StepKind};
+use tenure_core::records::Rejoin;
+use tenure_core::values::{Endpoint, Epoch, grammar};
 
 use super::{Step, needs};
 use crate::facts::history::{has_lost, reach};
@@ -351,9 +352,9 @@ fn set_aside(tail: &Tail) -> SetAside {
     let what = match tail.counted {
         Some(counted) if counted.changes == 0 => return SetAside::Harmless,
         Some(counted) if counted.deletions == counted.changes => {
-            wording::counted(counted.changes, "deletion").to_string()
+            grammar::counted(counted.changes, "deletion").to_string()
         }
-        Some(counted) => wording::counted(counted.changes, "change").to_string(),
+        Some(counted) => grammar::counted(counted.changes, "change").to_string(),
         None => "all its data".to_owned(),
     };
     let bytes = tail.bytes;
@@ -416,7 +417,7 @@ fn has_lost_data(
 fn extra_writes(tail: Option<&Tail>) -> String {
     let counted = tail.and_then(|tail| Some((tail.counted?.changes, tail.bytes)));
     counted.map_or("writes".to_owned(), |(changes, bytes)| {
-        let changes = wording::counted(changes, "change");
-        format!("{changes} ({})", wording::size(bytes))
+        let changes = grammar::counted(changes, "change");
+        format!("{changes} ({})", grammar::size(bytes))
     })
 }

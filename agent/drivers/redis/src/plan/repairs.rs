@@ -3,7 +3,7 @@
 use super::{Step, admission, tuning};
 use crate::facts::members::Members;
 use crate::facts::{FENCED, Facts, Found, Paused, acks};
-use tenure_core::store::{Planned, Repair, Repairs, StepKind};
+use tenure_core::failover::store::{Planned, Repair, Repairs, StepKind};
 
 pub(crate) fn repairs(found: &Found) -> Repairs<Step> {
     match found {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::process::StartFacts;
 use tenure_agent::driver::settings::OnDiverged;
-use tenure_core::Timestamp;
-use tenure_core::store::{Acks, Intents, Maintenance, Observation};
+use tenure_core::failover::store::{Acks, Intents, Maintenance, Observation};
+use tenure_core::values::Timestamp;
 
 use super::*;
 use crate::facts::info::{Attached, HistoryPosition, MemoryUse, Process, Replication, Upstream};
@@ -228,7 +228,7 @@ fn replica() -> Goal {
     Goal::Replica {
         epoch: Epoch(2),
         primary: endpoint("new"),
-        kind: tenure_core::ReplicaKind::Member,
+        kind: tenure_core::failover::store::ReplicaKind::Member,
     }
 }
 

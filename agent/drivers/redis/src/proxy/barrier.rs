@@ -26,8 +26,8 @@ use tenure_agent::driver::{
     Announcement, Barrier, Barriers, DriverFuture, PortSet, PrimaryId, Sessions, SettingsError,
     ShownPorts, Unconfirmed,
 };
-use tenure_core::Endpoint;
-use tenure_core::store::Acks;
+use tenure_core::failover::store::Acks;
+use tenure_core::values::Endpoint;
 use tokio::time::{sleep, timeout};
 
 use super::scripts::Scripts;
@@ -369,7 +369,7 @@ impl Message {
         };
         Err(Unconfirmed::Lagging(format!(
             "only {have} of {} acknowledged the write{outsiders}",
-            tenure_core::wording::counted(self.acks, "required replica")
+            tenure_core::values::grammar::counted(self.acks, "required replica")
         )))
     }
 }

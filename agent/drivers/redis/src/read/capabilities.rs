@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use redis::Value;
 use tenure_agent::driver::health::Every;
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tokio::task::JoinSet;
 
 use crate::commands;

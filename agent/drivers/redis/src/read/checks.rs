@@ -9,7 +9,7 @@ use tenure_agent::driver::health::{ConnectionLimit, LimitAction, MARK, Readiness
 use tenure_agent::driver::process::pid::{LocalProcess, is_local};
 use tenure_agent::driver::settings::OnRestart;
 use tenure_agent::driver::settings::TlsCheck;
-use tenure_core::ServiceName;
+use tenure_core::values::ServiceName;
 use tokio::time::Instant;
 
 use super::bypass::Bypass;
@@ -194,7 +194,7 @@ impl Checks {
             .unwrap_or("a slow command".to_owned());
         let said = format!(
             "Redis did not respond for {}, because {named} blocked it. See SLOWLOG GET",
-            tenure_core::Millis(busy.as_secs() * 1_000)
+            tenure_core::values::Millis(busy.as_secs() * 1_000)
         );
         self.slow = Some((said, Instant::now()));
     }

@@ -21,7 +21,8 @@ use tenure_agent::driver::net::{ConnectionError, Denial, host_and_port};
 use tenure_agent::driver::process::StartFacts;
 use tenure_agent::driver::release::FoundSettings;
 use tenure_client::store::{Purpose, StoreError, warn};
-use tenure_core::{Endpoint, Moment, Presence};
+use tenure_core::failover::Presence;
+use tenure_core::values::{Endpoint, Moment};
 use tokio::time::timeout;
 
 use crate::Redis;

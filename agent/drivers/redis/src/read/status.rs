@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use redis::Value;
-use tenure_core::{Epoch, TestWrite};
+use tenure_core::records::TestWrite;
+use tenure_core::values::Epoch;
 
 use crate::commands::{self, Query};
 use crate::connection::answer::{AnswerError, Replies, text};

@@ -2,7 +2,7 @@
 
 use tenure_agent::driver::{InstanceAt, Journal};
 use tenure_client::store::{Acks, Aspect, Goal, PrimaryGoal, Purpose, Store};
-use tenure_core::{Endpoint, Epoch, Millis, NodeId, ServiceName};
+use tenure_core::values::{Endpoint, Epoch, Millis, NodeId, ServiceName};
 
 use crate::Redis;
 use crate::facts::notes::Role;
@@ -91,7 +91,7 @@ async fn read_everything(redis: &mut Redis, other: &Server) {
     let replica = Goal::Replica {
         epoch: Epoch(2),
         primary: endpoint(other),
-        kind: tenure_core::ReplicaKind::Member,
+        kind: tenure_core::failover::store::ReplicaKind::Member,
     };
     for goal in [&replica, &Goal::Idle, &primary, &primary] {
         let found = redis.read(Purpose::Observation).await.unwrap();

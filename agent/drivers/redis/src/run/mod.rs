@@ -22,8 +22,8 @@ use tenure_agent::driver::rejoin::{prune_saved, saved_name};
 use tenure_agent::driver::settings::OnDiverged;
 use tenure_client::clock;
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::store::FenceKind;
-use tenure_core::{Endpoint, Epoch, Position};
+use tenure_core::failover::store::FenceKind;
+use tenure_core::values::{Endpoint, Epoch, Position};
 
 use crate::Redis;
 use crate::commands::{self, Change};

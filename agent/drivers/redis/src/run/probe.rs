@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use redis::Value;
 use tenure_agent::driver::health::{CONFIRMED_WITHIN, ProbeOutcome, ProbeWriter};
 use tenure_agent::driver::net::ConnectionError;
-use tenure_core::{Epoch, Millis, ServiceName};
+use tenure_core::values::{Epoch, Millis, ServiceName};
 
 use crate::commands::{self, PROBE_NAME};
 use crate::connection::answer::Refusal;
@@ -103,7 +103,7 @@ impl KeyWriter {
         has_waited_in_vain.then(|| {
             ProbeOutcome::Buffered(format!(
                 "only {members} of {} acknowledged the test write",
-                tenure_core::wording::counted(acks, "required replica")
+                tenure_core::values::grammar::counted(acks, "required replica")
             ))
         })
     }

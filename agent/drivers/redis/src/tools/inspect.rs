@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use tenure_agent::driver::net::{ConnectionError, Denial, endpoint_of};
 use tenure_agent::driver::{Inspection, InspectionFinding, PowerCutLoss};
-use tenure_core::{Endpoint, Mode, Position};
+use tenure_core::records::Mode;
+use tenure_core::values::{Endpoint, Position};
 
 use crate::commands::{self, RIGHTS_TRIED};
 use crate::connection::{Connector, answer::Replies};

@@ -17,7 +17,7 @@ use tenure_agent::driver::{
     SettingsError, StoreFile, disk::on_disk, net::ConnectionError, process::pid::is_local,
 };
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::{Endpoint, Epoch};
+use tenure_core::values::{Endpoint, Epoch};
 
 use crate::commands;
 use crate::connection::Connector;

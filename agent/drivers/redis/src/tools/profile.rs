@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use tenure_agent::driver::net::{ConnectionError, Denial};
 use tenure_agent::driver::{ClockReading, InspectionFinding, Profile};
-use tenure_core::{Digest, Endpoint, Timestamp};
+use tenure_core::values::{Digest, Endpoint, Timestamp};
 
 use super::inspect::WITHIN;
 use crate::commands;

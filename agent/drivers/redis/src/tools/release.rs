@@ -11,7 +11,7 @@ use tenure_agent::driver::net::{endpoint_of, host_and_port};
 use tenure_agent::driver::release::{FinalRole, RoleAtRelease};
 use tenure_agent::driver::settings::OnRestart;
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 use tokio::time::{Instant, sleep};
 
 use crate::commands::{self, Change};

@@ -9,7 +9,7 @@ use redis::Value;
 use tenure_agent::driver::SettingsError;
 use tenure_agent::driver::net::{ConnectionError, endpoint_of};
 use tenure_client::store::StoreError;
-use tenure_core::Endpoint;
+use tenure_core::values::Endpoint;
 
 use crate::commands;
 use crate::connection::Connector;

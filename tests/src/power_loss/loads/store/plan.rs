@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use openraft::entry::RaftEntry;
-use tenure_core::{
-    Attributes, Command, Digest, Envelope, LogIndex, NodeName, NodeRef, Note, Outcome, State,
-    Timestamp,
-};
+use tenure_core::records::NodeRef;
+use tenure_core::state::{Command, Envelope, Outcome, State};
+use tenure_core::values::{Attributes, Digest, LogIndex, NodeName, Note, Timestamp};
 use tenure_storage::format::{encode_command, encode_key, encode_record};
 use tenure_storage::types::{
     Entry, EntryPayload, LogId, Membership, Payload, ServerAddr, Vote, log_id,

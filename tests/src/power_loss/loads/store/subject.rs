@@ -3,7 +3,7 @@
 use std::{io, path::Path};
 
 use openraft::storage::{RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine};
-use tenure_core::State;
+use tenure_core::state::State;
 use tenure_storage::{ImageProbe, Storage};
 
 use super::{

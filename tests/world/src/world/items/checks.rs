@@ -1,10 +1,8 @@
 //! Compares the catalog with the real files.
 
 use super::World;
-use tenure_core::{
-    CopyOrder, NodeId, OrderKind,
-    copies::{CopyState, Item, Stage},
-};
+use tenure_core::copies::{CopyOrder, CopyState, Item, OrderKind, Stage};
+use tenure_core::values::NodeId;
 
 impl World {
     /// Checks that no node is to fetch and to delete the same item. It would go on reporting the

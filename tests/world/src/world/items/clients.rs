@@ -2,10 +2,11 @@
 
 use super::{ITEMS, Pending, World, name};
 use std::collections::{BTreeMap, BTreeSet};
-use tenure_core::{
-    Command, Moment, NodeId, Outcome,
-    copies::{Checksum, CopiesCommand, ItemName, Located, Placing, Reader, Removing, Reported},
+use tenure_core::copies::{
+    Checksum, CopiesCommand, ItemName, Located, Placing, Reader, Removing, Reported,
 };
+use tenure_core::state::{Command, Outcome};
+use tenure_core::values::{Moment, NodeId};
 
 impl World {
     pub(super) fn ask(&mut self, what: CopiesCommand) -> Option<Outcome> {

@@ -1,8 +1,8 @@
 //! Disks that change without anybody's knowledge: files rot, and snapshots come back.
 
 use super::{ITEMS, World, name};
-use tenure_core::NodeId;
 use tenure_core::copies::{Checksum, Item};
+use tenure_core::values::NodeId;
 
 impl World {
     pub(super) fn maybe_damage(&mut self) {

@@ -8,11 +8,11 @@ mod real;
 
 use std::collections::BTreeMap;
 
-use tenure_core::store::{
-    Acks, Aspect, FenceKind, Goal, Observation, Observed, PrimaryGoal, Proof, RequestError,
-    StoreRequest,
+use tenure_core::failover::store::{
+    Acks, Aspect, FenceKind, Goal, Observation, Observed, PrimaryGoal, Proof, ReplicaKind,
+    RequestError, StoreRequest,
 };
-use tenure_core::{Endpoint, Epoch, Millis, NodeId, Position, ReplicaKind};
+use tenure_core::values::{Endpoint, Epoch, Millis, NodeId, Position};
 
 use crate::facts::dialect::Dialect;
 use crate::facts::{Facts, TableCheck};

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tenure_core::store::{
+use tenure_core::failover::store::{
     Aspect, Attempt, Goal, Intents, Maintenance, Next, Observation, Proof, RequestError,
     StoreRequest, Upkeep,
 };
-use tenure_core::{Endpoint, Millis, Mode, Moment};
+use tenure_core::records::Mode;
+use tenure_core::values::{Endpoint, Millis, Moment};
 use tenure_world::store::Flavor;
 use tenure_world::world::model::{Model, refused};
 use tenure_world::world::{Setup, World};

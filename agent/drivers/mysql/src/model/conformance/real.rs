@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 use tenure_agent::driver::{InstanceAt, Journal};
 use tenure_client::store::{FenceResult, Purpose, Reconciler, Store, StoreError, WriteAccess};
-use tenure_core::Endpoint;
-use tenure_core::store::{
+use tenure_core::failover::store::{
     Attempt, FenceKind, Goal, Next, Observation, Proof, Repairs, RequestError, StoreRequest, Upkeep,
 };
+use tenure_core::values::Endpoint;
 use tokio::time::{Instant, sleep};
 
 use super::{Deployment, NODES};

@@ -10,8 +10,9 @@ mod script;
 
 use std::collections::BTreeSet;
 
-use tenure_core::store::{Observed, Proof};
-use tenure_core::{Position, Rejoin};
+use tenure_core::failover::store::{Observed, Proof};
+use tenure_core::records::Rejoin;
+use tenure_core::values::Position;
 
 use crate::facts::history::compare;
 use crate::facts::{CLOSED, Facts, Pause, Paused};

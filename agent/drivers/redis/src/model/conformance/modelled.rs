@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use tenure_core::store::{Aspect, Attempt, Goal, Next, Proof, StepKind, StoreRequest, Upkeep};
-use tenure_core::{Millis, Mode};
+use tenure_core::failover::store::{
+    Aspect, Attempt, Goal, Next, Proof, StepKind, StoreRequest, Upkeep,
+};
+use tenure_core::records::Mode;
+use tenure_core::values::Millis;
 use tenure_world::store::Flavor;
 use tenure_world::world::model::{At, Model as _};
 use tenure_world::world::{Setup, World};

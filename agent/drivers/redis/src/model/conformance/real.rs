@@ -9,7 +9,7 @@ use tenure_client::store::{
     Attempt, FenceKind, FenceResult, Goal, Next, Observation, Proof, Purpose, Reconciler, Repairs,
     Store, StoreError, StoreRequest, Upkeep, WriteAccess,
 };
-use tenure_core::{Endpoint, ServiceName};
+use tenure_core::values::{Endpoint, ServiceName};
 
 use super::script::{Act, Request};
 use super::{NODES, ProofSummary, Record};

@@ -1,7 +1,7 @@
 //! The requests and faults of the comparison.
 
-use tenure_core::store::{Acks, Aspect, FenceKind, Goal, PrimaryGoal, StoreRequest};
-use tenure_core::{Endpoint, Epoch, Millis, NodeId};
+use tenure_core::failover::store::{Acks, Aspect, FenceKind, Goal, PrimaryGoal, StoreRequest};
+use tenure_core::values::{Endpoint, Epoch, Millis, NodeId};
 
 /// Longer than the whole test, so that no pause ends by itself.
 const PAUSE: Millis = Millis(600_000);
@@ -81,7 +81,7 @@ impl Request {
                 let goal = Goal::Replica {
                     epoch: Epoch(epoch),
                     primary: endpoint(primary),
-                    kind: tenure_core::ReplicaKind::Member,
+                    kind: tenure_core::failover::store::ReplicaKind::Member,
                 };
                 reach(goal, Aspect::Role)
             }
