@@ -480,3 +480,28 @@ fn the_core_has_no_async_code_and_no_lint_exceptions() {
     }
     nothing(&complaints);
 }
+
+/// The directories of `core/src`, in the order of the table in its `lib.rs`.
+const SUBJECTS: [&str; 8] = [
+    "values", "access", "records", "copies", "state", "recovery", "failover", "health",
+];
+
+#[test]
+fn each_subject_of_the_core_uses_only_earlier_ones() {
+    let mut complaints = Vec::new();
+    let files = source::files(&root().join("core/src")).expect("the core can be read");
+    for file in files.iter().filter(|file| file.path != "lib.rs") {
+        let own = file.path.split('/').next();
+        let Some(rank) = SUBJECTS.iter().position(|subject| Some(*subject) == own) else {
+            complaints.push(format!("{} is in none of {SUBJECTS:?}", file.path));
+            continue;
+        };
+        for path in code(&file.text).split("crate::").skip(1) {
+            let used = path.split([':', ';', ' ']).next().unwrap_or_default();
+            if !SUBJECTS[..=rank].contains(&used) {
+                complaints.push(format!("{} may not use crate::{used}", file.path));
+            }
+        }
+    }
+    nothing(&complaints);
+}

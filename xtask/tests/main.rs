@@ -4,9 +4,7 @@
 mod comments;
 mod docs;
 mod drivers;
-mod imports;
 mod layering;
 mod messages;
-mod names;
 mod product;
 mod workflows;

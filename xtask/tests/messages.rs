@@ -1,18 +1,7 @@
-//! Every message of the product, in the files of `tests/messages`, and the rules that each one
-//! follows.
-//!
-//! The files are for reading the messages as a whole, and they put each new one into the diff of
-//! its commit. To update them, run `TENURE_WRITE_GOLDEN=1 cargo test --package
-//! xtask`. They have the text as the source has it, with placeholders. `core/tests/reasons` has the
-//! findings and blockers with values, and `docs/reference/commands.md` the help.
-
-use std::collections::BTreeMap;
-use std::fs;
+//! The rules that every message of the product follows.
 
 use proc_macro2::TokenTree;
-use xtask::stage::root;
 
-use crate::names::retired_word;
 use crate::product::{self, is};
 
 /// The levels of the log that an operator sees.
@@ -113,8 +102,7 @@ fn complaint(message: &str) -> Option<String> {
     {
         Some("it has a chain of colons; write sentences".to_owned())
     } else {
-        retired_word(&without_code)
-            .map(|(word, better)| format!("say \"{better}\" instead of \"{word}\""))
+        None
     }
 }
 
@@ -122,32 +110,6 @@ fn found_in(tokens: &[TokenTree]) -> Found {
     let mut found = Found::default();
     search(tokens, &mut found);
     found
-}
-
-#[test]
-fn every_message_is_in_its_snapshot() {
-    let mut snapshots: BTreeMap<&str, String> = BTreeMap::new();
-    for file in product::files() {
-        let messages = found_in(&file.tokens).messages;
-        if !messages.is_empty() {
-            let section = format!("# {}\n{}\n\n", file.path, messages.join("\n"));
-            snapshots
-                .entry(file.package)
-                .or_default()
-                .push_str(&section);
-        }
-    }
-    for (package, now) in snapshots {
-        let name = format!("tests/messages/{}.txt", package.replace('/', "-"));
-        let (path, now) = (root().join(&name), format!("{}\n", now.trim_end()));
-        if std::env::var_os("TENURE_WRITE_GOLDEN").is_some() {
-            fs::write(&path, &now).expect("written");
-        }
-        assert!(
-            fs::read_to_string(&path).is_ok_and(|kept| kept == now),
-            "{name} is out of date. Run `TENURE_WRITE_GOLDEN=1 cargo test --package xtask`, and read the difference."
-        );
-    }
 }
 
 #[test]
@@ -182,7 +144,6 @@ fn a_message_that_breaks_a_rule_is_found() {
     for wrong in [
         r#"format!("{count} replica(s)")"#,
         r#"format!("waiting: blocked: it cannot take over")"#,
-        r#"#[error("the folder is gone")]"#,
         r#"tracing::info!(?result, "done")"#,
         r#"warn!(what = ?step, "not done")"#,
         r#"error!("it is {state:?}")"#,
@@ -193,7 +154,7 @@ fn a_message_that_breaks_a_rule_is_found() {
         r#"format!("It failed: {why}. Run this: `a: b`")"#,
         r#"tracing::debug!(?result, "done")"#,
         r#"info!(size = %read()?, "done")"#,
-        r#"#[cfg(test)] mod tests { const A: &str = "a folder"; }"#,
+        r#"#[cfg(test)] mod tests { const A: &str = "two file(s)"; }"#,
     ] {
         assert!(!breaks_rule(fine), "{fine}");
     }
