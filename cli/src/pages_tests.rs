@@ -193,11 +193,5 @@ fn the_reference_of_commands_is_the_help() {
     );
     describe(&Cli::command(), "tenure", &mut page);
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/commands.md");
-    if std::env::var_os("TENURE_WRITE_GOLDEN").is_some() {
-        fs::write(&file, &page).unwrap();
-    }
-    assert!(
-        fs::read_to_string(file).unwrap() == page,
-        "run this test with TENURE_WRITE_GOLDEN=1"
-    );
+    expect_test::expect_file![file].assert_eq(&page);
 }

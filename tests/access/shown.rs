@@ -5,7 +5,7 @@
 //! commands of those blocks on its first machine.
 //!
 //! Numbers, ids and the order of words may differ from run to run, and are not compared. A block
-//! with a line `...` is an excerpt. Run the test with `TENURE_WRITE_GOLDEN=1` to fill in all other
+//! with a line `...` is an excerpt. Run the test with `UPDATE_EXPECT=1` to fill in all other
 //! blocks that differ.
 
 pub(super) mod blocks;
@@ -161,15 +161,13 @@ impl Cluster {
     async fn look(&mut self, situation: &str) {
         for shown in self.book.of(situation) {
             let mut outputs = self.outputs(&shown).await;
-            if !blocks::is_writing() {
-                let is_as_shown = async || {
-                    if !shown.matches(&outputs) {
-                        outputs = self.outputs(&shown).await;
-                    }
-                    shown.matches(&outputs).then_some(())
-                };
-                WAIT.find(is_as_shown).await;
-            }
+            let is_as_shown = async || {
+                if !shown.matches(&outputs) {
+                    outputs = self.outputs(&shown).await;
+                }
+                shown.matches(&outputs).then_some(())
+            };
+            WAIT.find(is_as_shown).await;
             self.book.settle(&shown, &outputs);
         }
     }

@@ -1,6 +1,6 @@
 //! Every call with every identity, against a real server. `calls.txt` has the outcomes.
 //!
-//! `TENURE_WRITE_GOLDEN=1` writes the file again. `core/tests/access` has the same table for
+//! `UPDATE_EXPECT=1` writes the file again. `core/tests/access` has the same table for
 //! commands.
 
 use std::time::Duration;
@@ -353,12 +353,6 @@ fn every_call_with_every_identity() {
                 .zip(&methods)
                 .map(|(row, method)| format!("{row}{method}\n")),
         );
-        if std::env::var_os("TENURE_WRITE_GOLDEN").is_some() {
-            std::fs::write(FILE, &table).expect("written");
-        }
-        assert!(
-            std::fs::read_to_string(FILE).expect("the table") == table,
-            "the table is now:\n{table}"
-        );
+        expect_test::expect_file![FILE].assert_eq(&table);
     });
 }

@@ -1,6 +1,6 @@
 //! Every command from every identity, through `apply`. `commands.txt` has the outcomes.
 //!
-//! `TENURE_WRITE_GOLDEN=1` writes the file again.
+//! `UPDATE_EXPECT=1` writes the file again.
 
 use super::*;
 use crate::fixture::*;
@@ -181,13 +181,7 @@ fn every_command_from_every_identity() {
         }
         table += &format!("{name}\n");
     }
-    if std::env::var_os("TENURE_WRITE_GOLDEN").is_some() {
-        std::fs::write(FILE, &table).unwrap();
-    }
-    assert!(
-        std::fs::read_to_string(FILE).unwrap() == table,
-        "the table is now:\n{table}"
-    );
+    expect_test::expect_file![FILE].assert_eq(&table);
 }
 
 /// The compiler makes `rules.rs` name every command. So this test reads the list of commands from

@@ -1,7 +1,7 @@
 //! One example of every reason, in the text files of this directory: its JSON, its message and its
 //! stored bytes. The files are also where the messages of the core can be read as a whole.
 //!
-//! To add an example, add a paragraph with its JSON, and run the test with `TENURE_WRITE_GOLDEN=1`.
+//! To add an example, add a paragraph with its JSON, and run the test with `UPDATE_EXPECT=1`.
 //! A message may change freely. Other JSON breaks clients, and other bytes break servers of another
 //! version.
 
@@ -93,11 +93,7 @@ fn check<T: Serialize + DeserializeOwned + Debug>(name: &str, describe: impl Fn(
     };
     let examples = kept.lines().filter(|line| line.starts_with('{'));
     let now = examples.map(example).collect::<Vec<_>>().join("\n");
-    if std::env::var_os("TENURE_WRITE_GOLDEN").is_some() {
-        std::fs::write(&path, &now).expect("written");
-    } else {
-        assert_eq!(now, kept, "{path}");
-    }
+    expect_test::expect_file![&path].assert_eq(&now);
     // The error for an unknown code lists all known codes between backticks.
     let error = serde_json::from_str::<T>(r#"{"code":"?"}"#)
         .expect_err("no such code")

@@ -1,6 +1,6 @@
 //! The bytes of every kind of command and record.
 //!
-//! `TENURE_WRITE_GOLDEN=1` rewrites the file; a line that changes means that servers of two
+//! `UPDATE_EXPECT=1` rewrites the file; a line that changes means that servers of two
 //! versions do not understand each other.
 
 use std::collections::BTreeSet;
@@ -81,27 +81,14 @@ fn text() -> String {
     lines().into_iter().map(line).collect()
 }
 
-fn golden() -> String {
-    if std::env::var_os("TENURE_WRITE_GOLDEN").is_none() {
-        return std::fs::read_to_string(FILE).expect("golden file");
-    }
-    let now = text();
-    std::fs::write(FILE, &now).expect("write");
-    now
-}
-
 #[test]
 fn every_kind_encodes_to_its_golden_bytes() {
-    let (golden, now) = (golden(), text());
-    for (golden, now) in golden.lines().zip(now.lines()) {
-        assert_eq!(golden, now);
-    }
-    assert_eq!(golden, now, "a kind is missing in the file or here");
+    expect_test::expect_file![FILE].assert_eq(&text());
 }
 
 #[test]
 fn the_golden_bytes_decode_to_the_same_values() {
-    let golden = golden();
+    let golden = std::fs::read_to_string(FILE).expect("golden file");
     let bytes_of = |name: &str| {
         let prefix = format!("v{VERSION} {name}: ");
         let line = golden.lines().find_map(|line| line.strip_prefix(&prefix));

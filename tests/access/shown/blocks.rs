@@ -7,10 +7,6 @@ const MARK: &str = "<!-- output: ";
 /// Longer lines are wrapped, as a terminal would wrap them.
 const WIDTH: usize = 110;
 
-pub fn is_writing() -> bool {
-    std::env::var_os("TENURE_WRITE_GOLDEN").is_some()
-}
-
 /// One `console` block.
 #[derive(Debug, Clone)]
 pub struct Shown {
@@ -130,7 +126,10 @@ fn wrapped(line: &str) -> String {
 /// The blocks of all pages that have not been compared yet, and those that have differed.
 pub struct Book {
     open: Vec<Shown>,
+    /// The excerpts, which only a person can rewrite.
     differences: Vec<String>,
+    /// The other blocks, each with the text that it should have.
+    outdated: Vec<(Shown, String)>,
 }
 
 impl Book {
@@ -164,6 +163,7 @@ impl Book {
         Self {
             open,
             differences: Vec::new(),
+            outdated: Vec::new(),
         }
     }
 
@@ -174,18 +174,14 @@ impl Book {
             .collect()
     }
 
-    /// Notes a block that does not show these outputs, or rewrites it.
+    /// Notes a block that does not show these outputs.
     pub fn settle(&mut self, shown: &Shown, outputs: &[String]) {
         if shown.matches(outputs) {
             return;
         }
         let now = shown.with(outputs);
-        if is_writing() && !shown.is_excerpt() {
-            let block =
-                |text: &str| format!("{MARK}{} -->\n```console\n{text}```", shown.situation);
-            let page = fs::read_to_string(&shown.page).expect("a page");
-            fs::write(&shown.page, page.replace(&block(&shown.text), &block(&now)))
-                .expect("written");
+        if !shown.is_excerpt() {
+            self.outdated.push((shown.clone(), now));
         } else {
             let page = shown.page.display();
             self.differences.push(format!(
@@ -196,6 +192,13 @@ impl Book {
     }
 
     pub fn finish(self) {
+        for (shown, now) in &self.outdated {
+            let block =
+                |text: &str| format!("{MARK}{} -->\n```console\n{text}```", shown.situation);
+            let page = fs::read_to_string(&shown.page).expect("a page");
+            let page = page.replace(&block(&shown.text), &block(now));
+            expect_test::expect_file![&shown.page].assert_eq(&page);
+        }
         assert!(self.open.is_empty(), "no such situation: {:#?}", self.open);
         assert!(
             self.differences.is_empty(),

@@ -1,7 +1,7 @@
 //! Transcripts of the protocol, stored beside this file. There is one for each row of the evidence
 //! table, and for each way to move or keep a primary.
 //!
-//! `TENURE_TRANSCRIPTS=write cargo test -p tenure-core-tests transcripts` rewrites them. A changed
+//! `UPDATE_EXPECT=1 cargo test -p tenure-core-tests transcripts` rewrites them. A changed
 //! transcript means a changed protocol: read the difference before you commit.
 
 mod cases;
@@ -57,31 +57,10 @@ fn transcript(case: &Case) -> String {
 
 #[test]
 fn transcripts_match_the_stored_files() {
-    let anew = std::env::var("TENURE_TRANSCRIPTS").is_ok_and(|mode| mode == "write");
-    let mut changed = Vec::new();
     for case in cases::ALL {
         let path = directory().join(format!("{}.txt", case.name));
-        let text = transcript(case);
-        let known = std::fs::read_to_string(&path).unwrap_or_default();
-        if known == text {
-            continue;
-        }
-        if anew {
-            std::fs::write(&path, &text).expect("the directory is writable");
-        } else {
-            let (at, (was, is)) = (1..)
-                .zip(known.lines().chain(std::iter::repeat("")).zip(text.lines()))
-                .find(|(_, (was, is))| was != is)
-                .unwrap_or((0, ("", "")));
-            changed.push(format!("{}.txt, line {at}:\n-{was}\n+{is}", case.name));
-        }
+        expect_test::expect_file![path].assert_eq(&transcript(case));
     }
-    assert!(
-        changed.is_empty(),
-        "the protocol differs from the transcripts; read the difference, then rewrite them \
-         (TENURE_TRANSCRIPTS=write):\n{}",
-        changed.join("\n")
-    );
 }
 
 #[test]
