@@ -15,13 +15,10 @@ pub fn in_repository(path: &str) -> PathBuf {
 /// Looks for a program in `PATH`, in `/usr/sbin` and in `target/tools`.
 #[must_use]
 pub fn find(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
     let own = ["python/bin", "node/node_modules/.bin", "conda/bin"].map(installed);
-    let directories = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
-    let mut files = directories
-        .chain(own)
-        .map(|directory| directory.join(program));
-    files.find(|file| file.is_file())
+    let others = std::env::join_paths([PathBuf::from("/usr/sbin")].into_iter().chain(own));
+    let found = which::which(program).or_else(|_| which::which_in(program, others.ok(), "/"));
+    found.ok()
 }
 
 /// A command for `program` that sees the installed packages of Python and Node.

@@ -1,5 +1,6 @@
 //! What the checks need from the machine. Only [`install`] changes the machine.
 
+use std::path::Path;
 use std::process::Command;
 
 use crate::debian::run;
@@ -259,8 +260,7 @@ fn apt_get(arguments: &[&str]) -> Result<String, String> {
 }
 
 fn in_path(program: &str) -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
     // The distribution puts servers here, and only root's `PATH` includes this directory.
-    let mut directories = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
-    directories.any(|directory| directory.join(program).is_file())
+    let file = Path::new("/usr/sbin").join(program);
+    file.is_file() || which::which(program).is_ok()
 }

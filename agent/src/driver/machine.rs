@@ -140,6 +140,5 @@ pub struct UnitSetup {
 /// Whether a program is in one of the directories of `PATH`.
 #[must_use]
 pub fn is_installed(program: &str) -> bool {
-    std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())
-        .any(|directory| directory.join(program).exists())
+    which::which(program).is_ok()
 }

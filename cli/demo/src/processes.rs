@@ -229,13 +229,5 @@ impl Keeper {
 
 /// Finds a program as a shell does.
 pub fn installed(name: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
-    let directories = std::env::split_paths(&path).filter(|directory| directory.is_absolute());
-    let is_program = |path: &Path| {
-        fs::metadata(path)
-            .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
-    };
-    directories
-        .map(|directory| directory.join(name))
-        .find(|program| is_program(program))
+    which::which_global(name).ok()
 }

@@ -71,13 +71,5 @@ impl Dialect {
 /// Finds `mariadbd` in `PATH` or in `/usr/sbin`.
 #[must_use]
 pub fn program() -> PathBuf {
-    let directory = Path::new("/usr/sbin");
-    let usual = directory.join("mariadbd");
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let is_there =
-        std::env::split_paths(&path).any(|directory| directory.join("mariadbd").is_file());
-    if is_there || !usual.is_file() {
-        return "mariadbd".into();
-    }
-    usual
+    crate::tools::find("mariadbd").unwrap_or_else(|| "mariadbd".into())
 }

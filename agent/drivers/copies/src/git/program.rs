@@ -81,10 +81,7 @@ pub(super) fn git(repository: &Path, words: &[&str]) -> Command {
     // With a bare name and a changed environment, the standard library would fork the whole agent
     // for each call.
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&path)
-        .map(|directory| directory.join("git"))
-        .find(|program| program.is_file());
-    let mut command = Command::new(found.unwrap_or_else(|| "git".into()));
+    let mut command = Command::new(which::which("git").unwrap_or_else(|_| "git".into()));
     command.env_clear().env("PATH", path);
     command.env("GIT_DIR", repository).envs([
         ("GIT_CONFIG_NOSYSTEM", "1"),
