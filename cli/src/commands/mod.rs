@@ -95,7 +95,6 @@ const GROUPS: [(&str, &str); 4] = [
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Show the health of the cluster, with its primaries, servers and problems
-    #[command(alias = "list")]
     Status(status::StatusArgs),
     /// Print the address of a service's primary
     Primary(look::PrimaryArgs),
@@ -150,7 +149,6 @@ enum Command {
     /// Back up Tenure's own state to a file, or verify a backup
     Backup(backup::BackupArgs),
     /// Recover the cluster after most or all of Tenure's servers are lost
-    #[command(alias = "restore")]
     Recover(recover::RecoverArgs),
     /// Run a small cluster on this machine, and watch a failover
     Dev(dev::DevArgs),

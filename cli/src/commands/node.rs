@@ -62,7 +62,6 @@ Example:
   tenure node maintenance db-1 --reason 'new disks'")]
     Maintenance(LifecycleArgs),
     /// Reboot this machine or restart its database, when the cluster can do without it
-    #[command(alias = "restart", alias = "reboot")]
     Patch(super::patch::PatchArgs),
     /// Put a node into use, such as after a drain or maintenance
     #[command(after_help = "Example:\n  tenure node activate db-1")]

@@ -39,7 +39,6 @@ pause, and the next one is 1 s again.
 
 Example:
   tenure service review redis-server")]
-    #[command(alias = "ack")]
     Review {
         #[command(flatten)]
         service: OfService,
