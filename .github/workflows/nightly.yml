@@ -91,13 +91,13 @@ jobs:
           "$RUNNER_TEMP/python/bin/pip" install pymysql 'psycopg[binary]' celery packaging rq redis
           npm install --ignore-scripts --prefix "$RUNNER_TEMP/node" bullmq ioredis
       - name: Make the machines' Debian
-        run: debootstrap --variant=minbase --include="$(paste -sd , packaging/trial.d/packages.txt)" bookworm "$RUNNER_TEMP/debian"
+        run: debootstrap --variant=minbase --include="$(paste -sd , tests/packages/trial.d/packages.txt)" bookworm "$RUNNER_TEMP/debian"
       - run: cargo build --release --locked --package tenure --package 'tenure-guard*'
       - name: Run the trial
         run: |
           # The machines' disks are overlays, which cannot lie on the container's own.
           export TMPDIR="$RUNNER_TEMP" APP_PYTHON="$RUNNER_TEMP/python/bin/python" NODE_PATH="$RUNNER_TEMP/node/node_modules"
-          packaging/trial "$RUNNER_TEMP/debian" target/release/tenure
+          tests/packages/trial "$RUNNER_TEMP/debian" target/release/tenure
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

@@ -1,5 +1,5 @@
-//! Tells proxies whether an instance has the data that the log names. `core/src/failover/vouching.rs` has
-//! the rule.
+//! Tells proxies whether an instance has the data that the log names.
+//! `core/src/failover/vouching.rs` has the rule.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //! random walk.
 //!
 //! `TENURE_WALK_STEPS` sets the length of the walk, and `TENURE_WALK_SEED` repeats one walk. For
-//! random faults, see `tests/world/src/faults/mod.rs`.
+//! random faults, see `tests/simulations/world/src/faults/mod.rs`.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_macros,

@@ -1,4 +1,4 @@
-//! Checkpoints and backups. `tests/membership.rs` has a server that needs a snapshot.
+//! Checkpoints and backups. `tests/cluster/membership.rs` has a server that needs a snapshot.
 #![allow(missing_docs)]
 
 use crate::support;

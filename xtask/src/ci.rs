@@ -12,8 +12,10 @@ use crate::features;
 use crate::stage::{Cargo, Failure, timed};
 use crate::tools::{self, Lack, Need};
 
-/// The workspace's members that are not default members. Plain `cargo test` does not build them.
+/// The workspace's members that are neither the product nor its tests.
 pub const TOOLS: [&str; 3] = ["xtask", "tenure-benches", "tenure-generate"];
+/// The package that plain `cargo test` leaves out beside the tools.
+pub const DATABASE_TESTS: &str = "tenure-database-tests";
 
 const SMOKE_TESTS: &str = include_str!("../../.config/smoke-tests.txt");
 
@@ -66,11 +68,16 @@ impl Ci {
         };
         tests.retain(|_, reason| !reason.contains("cargo xtask"));
         let lacks = self.check_machine(&tests)?;
-        let mut filters = any_of(&runnable(tests, &lacks, self.skip_missing)?);
+        let mut chosen = runnable(tests, &lacks, self.skip_missing)?;
+        if self.area.is_none() {
+            chosen.extend(left_out_by_readme()?);
+        }
+        let mut filters = any_of(&chosen);
         let mut run = nextest("run");
         if self.full && self.area.is_none() {
-            run = run.arg("--workspace");
             filters.extend(TOOLS.map(|tool| format!("package(={tool})")));
+        } else {
+            run = without_tools(run);
         }
         for filter in filters {
             run = run.arg(format!("--filterset={filter}"));
@@ -131,7 +138,31 @@ fn refusal(what: String) -> Failure {
 
 /// `--package` would select other features, and cargo would compile the dependencies again.
 fn nextest(verb: &str) -> Cargo {
-    Cargo::new(&["nextest", verb, "--locked", "--run-ignored", "all"])
+    Cargo::new(&[
+        "nextest",
+        verb,
+        "--locked",
+        "--workspace",
+        "--run-ignored",
+        "all",
+    ])
+}
+
+/// Narrows a command for the whole workspace to the product and its tests.
+#[must_use]
+pub fn without_tools(command: Cargo) -> Cargo {
+    let exclusions = TOOLS.map(|tool| format!("--exclude={tool}"));
+    exclusions.into_iter().fold(command, Cargo::arg)
+}
+
+/// The tests of [`DATABASE_TESTS`] that need nothing, and so are not ignored.
+fn left_out_by_readme() -> Result<Vec<String>, Failure> {
+    let list = Cargo::new(&["nextest", "list", "--locked", "--workspace"]);
+    let list = without_tools(list).arg("--message-format=oneline");
+    let listed = list.arg(format!("--filterset=package(={DATABASE_TESTS})"));
+    let listed = listed.output()?;
+    let names = listed.lines().filter_map(|line| line.rsplit(' ').next());
+    Ok(names.map(str::to_owned).collect())
 }
 
 /// Tests by their paths, each with the reason of its `#[ignore]`. The reason is empty for a test
@@ -161,7 +192,8 @@ fn smoke(list: &str, ignored: &Tests) -> Result<Tests, Failure> {
 
 /// The tests whose crate, binary or path contains `area`.
 fn of_area(area: &str, ignored: &Tests) -> Result<Tests, Failure> {
-    let listed = nextest("list").arg("--message-format=oneline").output()?;
+    let list = without_tools(nextest("list"));
+    let listed = list.arg("--message-format=oneline").output()?;
     let mut tests = Tests::new();
     for line in listed.lines().filter(|line| is_in_area(line, area)) {
         let test = line.rsplit(' ').next().unwrap_or(line);
@@ -216,7 +248,8 @@ fn any_of(tests: &[String]) -> Vec<String> {
 /// Asks the test binaries for their ignored tests. A binary says a reason only when it is asked to
 /// run the test.
 fn ignored() -> Result<Tests, Failure> {
-    let all = Cargo::new(&["test", "--locked", "--tests", "--"]);
+    let all = Cargo::new(&["test", "--locked", "--workspace", "--tests"]);
+    let all = without_tools(all).arg("--");
     let listed = all.clone().arg("--list").arg("--ignored").output()?;
     let names = listed
         .lines()
@@ -269,11 +302,11 @@ mod unit {
         assert!(is_in_area("tenure-redis::redis fences::a", "redis"));
         assert!(is_in_area("tenure-tests::power_loss a", "power_loss"));
         assert!(is_in_area(
-            "tenure-tests::e2e stores::on_mariadb::a",
+            "tenure-database-tests::e2e stores::on_mariadb::a",
             "mysql"
         ));
         assert!(!is_in_area(
-            "tenure-tests::e2e stores::on_redis::a",
+            "tenure-database-tests::e2e stores::on_redis::a",
             "mysql"
         ));
     }

@@ -51,7 +51,7 @@ fn prepare(tools: &Path) -> Result<(), String> {
     go.env("GOPATH", tools.join("debian/usr/share/gocode"));
     go.env("GO111MODULE", "off").env("CGO_ENABLED", "0");
     go.args(["build", "-o"]).arg(tools.join("go-redis"));
-    run(go.arg(root().join("tests/apps/go_redis.go"))).map(drop)
+    run(go.arg(root().join("tests/kit/apps/go_redis.go"))).map(drop)
 }
 
 fn unpack(tools: &Path) -> Result<(), String> {

@@ -19,8 +19,9 @@ pub struct Chaos {
 }
 
 impl Chaos {
-    /// Runs `tests/chaos.rs` with `TENURE_CHAOS_STEPS` and `TENURE_CHAOS_SEED`. Without a seed,
-    /// also runs `tests/membership.rs` with a server that is away for 100,000 entries.
+    /// Runs `tests/cluster/chaos.rs` with `TENURE_CHAOS_STEPS` and `TENURE_CHAOS_SEED`. Without a
+    /// seed, also runs `tests/cluster/membership.rs` with a server that is away for 100,000
+    /// entries.
     ///
     /// # Errors
     /// When a round fails; its output names the seed.
@@ -105,7 +106,7 @@ pub struct Aimed {
     only: Option<String>,
 }
 
-/// The stores of `tests/aimed.rs`, each with what its test needs beyond [`Need::Tests`].
+/// The stores of `tests/databases/aimed.rs`, each with what its test needs beyond [`Need::Tests`].
 const AIMED_AT: [(&str, Option<Need>); 5] = [
     ("redis", None),
     ("mariadb", None),
@@ -115,7 +116,7 @@ const AIMED_AT: [(&str, Option<Need>); 5] = [
 ];
 
 impl Aimed {
-    /// Runs `tests/aimed.rs` with `TENURE_AIMED_STEPS` and `TENURE_AIMED_SEED`.
+    /// Runs `tests/databases/aimed.rs` with `TENURE_AIMED_STEPS` and `TENURE_AIMED_SEED`.
     ///
     /// # Errors
     /// When an acknowledged write is lost, or the service does not recover; the output names the
@@ -153,7 +154,7 @@ pub struct Breakages {
 }
 
 impl Breakages {
-    /// Runs `tests/breakages.rs` with `TENURE_BREAKAGES` and `TENURE_BREAKAGES_AT_ONCE`.
+    /// Runs `tests/databases/breakages.rs` with `TENURE_BREAKAGES` and `TENURE_BREAKAGES_AT_ONCE`.
     ///
     /// # Errors
     /// When a breakage is neither named nor harmless; the output names each such breakage.
@@ -184,7 +185,7 @@ pub struct Alerts {
 }
 
 impl Alerts {
-    /// Runs `tests/monitoring/trials.rs` with `TENURE_ALERTS_QUIET_S`.
+    /// Runs `tests/cluster/monitoring/trials.rs` with `TENURE_ALERTS_QUIET_S`.
     ///
     /// # Errors
     /// When an alert stays silent at its fault, or fires without one.
@@ -204,7 +205,7 @@ impl Alerts {
 pub struct PowerLoss {}
 
 impl PowerLoss {
-    /// Runs `tests/power_loss.rs` with `TENURE_POWER_LOSS_FULL=1`.
+    /// Runs `tests/cluster/power_loss.rs` with `TENURE_POWER_LOSS_FULL=1`.
     ///
     /// # Errors
     /// When an image of the disk lacks acknowledged data.
@@ -240,8 +241,8 @@ pub struct Trials {
 }
 
 impl Trials {
-    /// Runs `tests/namespaces.rs` with `TENURE_AWAY_S`, `TENURE_STRESS_S` and `TENURE_STRESS_SEED`,
-    /// and `tests/mysql.rs` with `TENURE_STORE_ROUNDS`.
+    /// Runs `tests/cluster/namespaces.rs` with `TENURE_AWAY_S`, `TENURE_STRESS_S` and
+    /// `TENURE_STRESS_SEED`, and `tests/databases/mysql.rs` with `TENURE_STORE_ROUNDS`.
     ///
     /// # Errors
     /// When there are no network namespaces here, redis-server, mariadb-server or MySQL is missing,
@@ -365,7 +366,7 @@ pub struct Copies {
 }
 
 impl Copies {
-    /// Runs `tests/copies.rs` with `TENURE_COPIES_ITEMS`.
+    /// Runs `tests/cluster/copies.rs` with `TENURE_COPIES_ITEMS`.
     ///
     /// # Errors
     /// When an item ends without three fresh copies, a copy lacks an acknowledged write, or a
@@ -395,7 +396,8 @@ pub(crate) fn tests_of(module: &str) -> Cargo {
 fn tests_named(start: &str) -> Cargo {
     // `--package` would select other features than the full tier, and cargo would compile
     // everything again.
-    Cargo::new(&["test", "--locked", "--test", "e2e"])
+    let all = Cargo::new(&["test", "--locked", "--workspace", "--test", "e2e"]);
+    crate::ci::without_tools(all)
         .only(start)
         .arg("--include-ignored")
         .arg("--nocapture")

@@ -1,5 +1,5 @@
 //! Packages that checks need and the distribution lacks. They go into `target/tools`, which needs
-//! no root. Tests find them through `tests/src/tools.rs`.
+//! no root. Tests find them through `tests/kit/src/tools.rs`.
 
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};

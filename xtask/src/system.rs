@@ -16,7 +16,7 @@ pub struct SimulateSystem {
 }
 
 impl SimulateSystem {
-    /// Runs the program of `tests/system`, built to run fast.
+    /// Runs the program of `tests/simulations/system`, built to run fast.
     ///
     /// # Errors
     /// When a promise is broken; its output has the seed and the command that repeats it.

@@ -8,11 +8,11 @@ use crate::packages::Package;
 use crate::stage::Failure;
 use Need::{Alerts, Bench, Clients, Copies, Etcd, Mysql, Patroni, Postgres, Tests, Upgrade};
 
-/// The MySQL of the tests. Debian's stable release has none. `tests/src/mariadb/dialect.rs` looks
-/// for this version.
+/// The MySQL of the tests. Debian's stable release has none. `tests/kit/src/mariadb/dialect.rs`
+/// looks for this version.
 const MYSQL: Package = Package::Apart("mysql=9.6.0");
 
-/// The newest PostgreSQL of the tests. `tests/src/postgres` looks for this version.
+/// The newest PostgreSQL of the tests. `tests/kit/src/postgres` looks for this version.
 const POSTGRES: Package = Package::Apart("postgresql=18.6");
 /// With the libraries through which Patroni reaches etcd and PostgreSQL.
 const PATRONI: Package = Package::Pip("patroni[etcd3,psycopg2-binary]==4.1.6");

@@ -21,7 +21,8 @@ const LATEST: Release = Release {
     commit: "d4e24e8af14e575c1830a73c700b0e53ddbed0ca",
 };
 
-/// Runs `tests/access/released.rs`, and `tests/access/upgrade.rs` with `TENURE_RELEASED`.
+/// Runs `tests/cluster/access/released.rs`, and `tests/cluster/access/upgrade.rs` with
+/// `TENURE_RELEASED`.
 ///
 /// # Errors
 /// The history lacks the release, it does not build, or a test fails. A retry is safe.

@@ -201,7 +201,7 @@ fn the_book_has_every_page() {
     assert!(unlisted.is_empty(), "docs/SUMMARY.md lacks {unlisted:?}");
 }
 
-/// `tests/access/shown.rs` compares each marked block with what the commands really print.
+/// `tests/cluster/access/shown.rs` compares each marked block with what the commands really print.
 #[test]
 fn every_shown_output_is_marked_for_its_test() {
     for (page, text) in documents(&root()) {

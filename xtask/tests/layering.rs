@@ -13,8 +13,8 @@ use xtask::{ci, source};
 const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("core", &[DICE]),
     ("core/tests", &["core", WORLD]),
-    ("proto/host", &[]),
-    ("proto/identity", &["core", "proto/host", GARBLE]),
+    ("host", &[]),
+    ("proto/identity", &["core", "host", GARBLE]),
     ("proto", &["core", "proto/identity", GARBLE]),
     ("proto/generate", &[]),
     ("storage", &["core", DICE, GARBLE]),
@@ -22,7 +22,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
         "server",
         &[
             "core",
-            "proto/host",
+            "host",
             "proto/identity",
             "proto",
             "storage",
@@ -33,7 +33,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ),
     (
         "client",
-        &["core", "proto/host", "proto/identity", "proto", GARBLE],
+        &["core", "host", "proto/identity", "proto", GARBLE],
     ),
     ("client/test-support", &["core", "client", "server", PORTS]),
     ("server/web", &["core", "client", "server"]),
@@ -41,7 +41,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
         "agent",
         &[
             "core",
-            "proto/host",
+            "host",
             "proto",
             "client",
             VIRTUAL_TIME,
@@ -51,36 +51,21 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ),
     (
         "agent/drivers/redis",
-        &[
-            "core",
-            "proto/host",
-            "client",
-            "agent",
-            GARBLE,
-            PORTS,
-            WORLD,
-        ],
+        &["core", "host", "client", "agent", GARBLE, PORTS, WORLD],
     ),
     (
         "agent/drivers/mysql",
-        &["core", "proto/host", "client", "agent", PORTS, WORLD],
+        &["core", "host", "client", "agent", PORTS, WORLD],
     ),
     (
         "agent/drivers/postgres",
-        &["core", "proto/host", "client", "agent", WORLD],
+        &["core", "host", "client", "agent", WORLD],
     ),
     ("agent/drivers/postgres/guard", &[]),
     ("agent/drivers/postgres/guard/workers", &[]),
     (
         "agent/drivers/copies",
-        &[
-            "core",
-            "proto/host",
-            "proto/identity",
-            "proto",
-            "client",
-            "agent",
-        ],
+        &["core", "host", "proto/identity", "proto", "client", "agent"],
     ),
     // The demo uses what users have. The client does not export the types of the core.
     ("cli/demo", &["core", "client"]),
@@ -88,7 +73,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
         "cli",
         &[
             "core",
-            "proto/host",
+            "host",
             "server",
             "agent",
             "agent/drivers/redis",
@@ -103,10 +88,11 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
         ],
     ),
     ("tests", EVERYTHING),
-    ("tests/recorder", &[]),
-    ("tests/system", EVERYTHING),
+    (DATABASES, EVERYTHING),
+    ("tests/kit/recorder", &[]),
+    ("tests/simulations/system", EVERYTHING),
     (WORLD, &["core", DICE]),
-    ("tests/models", &["core"]),
+    ("tests/simulations/models", &["core"]),
     (DICE, &[]),
     (VIRTUAL_TIME, &["proto", "storage"]),
     (GARBLE, &[]),
@@ -115,20 +101,22 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("xtask", &[]),
 ];
 
+/// The tests with real databases.
+const DATABASES: &str = "tests/databases";
 /// Random choices that a seed repeats.
-const DICE: &str = "tests/dice";
+const DICE: &str = "tests/kit/dice";
 /// Garbled bytes for the tests of decoders.
-const GARBLE: &str = "tests/garble";
+const GARBLE: &str = "tests/kit/garble";
 /// The model world, for the simulations of the core and of the stores.
-const WORLD: &str = "tests/world";
+const WORLD: &str = "tests/simulations/world";
 /// The simulated clock, network and processes.
-const VIRTUAL_TIME: &str = "tests/virtual-time";
+const VIRTUAL_TIME: &str = "tests/kit/virtual-time";
 /// Ports for tests that start servers.
-const PORTS: &str = "tests/free-ports";
+const PORTS: &str = "tests/kit/free-ports";
 
 const EVERYTHING: &[&str] = &[
     "core",
-    "proto/host",
+    "host",
     "proto/identity",
     "proto",
     "proto/generate",
@@ -144,8 +132,8 @@ const EVERYTHING: &[&str] = &[
     "cli/demo",
     "cli",
     "tests",
-    "tests/recorder",
-    "tests/system",
+    "tests/kit/recorder",
+    "tests/simulations/system",
     WORLD,
     DICE,
     VIRTUAL_TIME,
@@ -161,7 +149,13 @@ const OWNED: &[(&str, &[&str])] = &[
     ("sled", &["storage"]),
     (
         "clap",
-        &["cli", "cli/demo", "benches", "xtask", "tests/system"],
+        &[
+            "cli",
+            "cli/demo",
+            "benches",
+            "xtask",
+            "tests/simulations/system",
+        ],
     ),
     // The agent derives the passwords of stores, and reads the dates of their certificates. The
     // server hashes the passwords of its Sentinel port, and a storage node checks the ids of Git
@@ -179,14 +173,17 @@ const OWNED: &[(&str, &[&str])] = &[
         ],
     ),
     ("rustls-webpki", &["proto/identity", "agent"]),
-    ("mysql_async", &["agent/drivers/mysql", "tests", "benches"]),
+    (
+        "mysql_async",
+        &["agent/drivers/mysql", "tests", DATABASES, "benches"],
+    ),
     (
         "tokio-postgres",
-        &["agent/drivers/postgres", "tests", "benches"],
+        &["agent/drivers/postgres", "tests", DATABASES, "benches"],
     ),
     ("bincode", &["storage"]),
     ("rand_xoshiro", &[DICE]),
-    ("stateright", &["tests/models"]),
+    ("stateright", &["tests/simulations/models"]),
     (
         "tonic",
         &[
@@ -194,7 +191,7 @@ const OWNED: &[(&str, &[&str])] = &[
             "server",
             "client",
             "tests",
-            "tests/system",
+            "tests/simulations/system",
             "benches",
         ],
     ),
@@ -335,9 +332,9 @@ fn each_crate_is_tested_by_plain_cargo_test_or_by_the_ci() {
         directory, package, ..
     } in manifests()
     {
-        let is_tool = ci::TOOLS.contains(&package.as_str());
+        let is_in_ci = ci::TOOLS.contains(&package.as_str()) || package == ci::DATABASE_TESTS;
         let is_default = usual.contains(&Value::from(directory.as_str()));
-        assert!(is_tool || is_default, "add {directory} to default-members");
+        assert!(is_in_ci || is_default, "add {directory} to default-members");
     }
 }
 
@@ -402,7 +399,7 @@ fn the_tests_change_no_feature_of_a_crate_that_the_program_needs() {
     let built_twice = Vec::from_iter(for_programs.difference(&for_tests));
     assert!(
         built_twice.is_empty(),
-        "only [dev-dependencies] turn on a feature of {built_twice:?}. Turn it on in tests/system/Cargo.toml as well"
+        "only [dev-dependencies] turn on a feature of {built_twice:?}. Turn it on in tests/simulations/system/Cargo.toml as well"
     );
 }
 

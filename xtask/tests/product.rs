@@ -12,7 +12,7 @@ const CRATES: &[&str] = &[
     "agent/drivers/copies",
     "core",
     "cli/demo",
-    "proto/host",
+    "host",
     "proto/identity",
     "proto",
     "server",

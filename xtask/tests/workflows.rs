@@ -24,7 +24,7 @@ fn a_workflow_runs_each_of_the_longer_checks() {
     let read = |name| fs::read_to_string(root().join(".github/workflows").join(name));
     let workflows = ["ci.yml", "nightly.yml"].map(|name| read(name).expect("a workflow"));
     let mut checks = [checks_of("stress"), checks_of("verify")].concat();
-    checks.push("packaging/trial ".to_owned());
+    checks.push("tests/packages/trial ".to_owned());
     checks.retain(|check| !workflows.iter().any(|workflow| workflow.contains(check)));
     assert!(checks.is_empty(), "no workflow runs {checks:?}");
 }

@@ -145,7 +145,8 @@ impl ServiceConfig {
     }
 }
 
-/// The fields of [`InstanceFacts`](tenure_core::records::InstanceFacts) that follow from the agent's file.
+/// The fields of [`InstanceFacts`](tenure_core::records::InstanceFacts) that follow from the
+/// agent's file.
 #[derive(Debug)]
 pub(crate) struct ConfiguredFacts {
     pub(crate) published: Option<Endpoint>,

@@ -2,8 +2,9 @@
 //!
 //! A *run* is a span in which the data have kept every write that they acknowledged. The driver
 //! reports its number, and the agent gives the data a new identity whenever that changes, unless
-//! the new run *continues* the one before (`core/src/failover/agent/identity.rs`). The driver only has to
-//! say what it sees: which process answers, that writes are gone, and whether the store syncs them.
+//! the new run *continues* the one before (`core/src/failover/agent/identity.rs`). The driver only
+//! has to say what it sees: which process answers, that writes are gone, and whether the store
+//! syncs them.
 //!
 //! # Invariants
 //!
@@ -88,7 +89,8 @@ impl RunRecord {
         self.number
     }
 
-    /// The value of [`Observation::continues`](tenure_core::failover::store::Observation::continues).
+    /// The value of
+    /// [`Observation::continues`](tenure_core::failover::store::Observation::continues).
     #[must_use]
     pub fn continues(&self) -> Option<u64> {
         self.continues

@@ -1,6 +1,6 @@
 //! The decisions of the failover protocol that need no messages, and take the time as an argument.
 //!
-//! They are public so that the models in `tests/models` can check the code that runs.
+//! They are public so that the models in `tests/simulations/models` can check the code that runs.
 //! `docs/concepts/protocol.md` states the protocol under the same names.
 
 pub use crate::failover::agent::KnownData;

@@ -7,7 +7,7 @@
 //! | the fence of its own instance, with the real files and rights | `agent/src/audit/fence.rs` |
 //! | a request for a pledge that promises nothing | `client/src/runner/pledge_probe.rs` |
 //! | each proxy's way to the instances | `agent/src/proxy/connection/probe.rs` |
-//! | a synced write to the disk, which the servers make too | `proto/host/src/disk_probe.rs` |
+//! | a synced write to the disk, which the servers make too | `host/src/disk_probe.rs` |
 
 use crate::records::InstanceRole;
 use crate::values::{Endpoint, Millis, NodeId, Note, ServiceName};

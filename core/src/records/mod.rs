@@ -1,5 +1,5 @@
-//! The records that the state keeps of nodes, services and their primaries, and what an operator has
-//! decided about them. They are plain data, and their fields' numbers are the stored format.
+//! The records that the state keeps of nodes, services and their primaries, and what an operator
+//! has decided about them. They are plain data, and their fields' numbers are the stored format.
 
 mod assignment;
 mod automation;

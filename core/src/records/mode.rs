@@ -7,8 +7,8 @@ use std::{fmt, str::FromStr};
 /// How a service replicates its writes. The three modes mean what they mean in Patroni.
 ///
 /// As text, a mode is its name and an optional number, such as `strict`, `synchronous:2` or
-/// `asynchronous:4096`. The number of replicas is a wish: [`Assignment::acks`](crate::records::Assignment)
-/// says how many are in force.
+/// `asynchronous:4096`. The number of replicas is a wish:
+/// [`Assignment::acks`](crate::records::Assignment) says how many are in force.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(with = "String"))]
 #[serde(try_from = "String", into = "String")]

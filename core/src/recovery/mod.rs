@@ -3,7 +3,8 @@
 //!
 //! A backup can be older than the last failover. Tenure therefore takes the intended configuration
 //! from the backup, but learns the current facts from the nodes. `tenure recover` makes one server
-//! the only voter and begins a new era (`core/src/values/era.rs`). Only an operator ever begins one (R1).
+//! the only voter and begins a new era (`core/src/values/era.rs`). Only an operator ever begins one
+//! (R1).
 //!
 //! Each restore draws a random *lineage* for its log, while the old servers or other restores may
 //! still run. No clock orders them. The agents do, as the acceptors in the first phase of Paxos

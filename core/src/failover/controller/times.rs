@@ -1,5 +1,5 @@
-//! Every fixed delay and interval of the controller, so that a new one shows in a review. Those that
-//! an operator can set are in [`Automation`](crate::records::Automation).
+//! Every fixed delay and interval of the controller, so that a new one shows in a review. Those
+//! that an operator can set are in [`Automation`](crate::records::Automation).
 
 use crate::values::Millis;
 

@@ -88,7 +88,8 @@ pub enum Fact {
     NeverHeard { node: NodeName },
     /// An agent's heartbeats leave this service out.
     NotReported { node: NodeName, silent: Millis },
-    /// An instance's latest status. [`InstanceStatus`](crate::failover::InstanceStatus) explains the values.
+    /// An instance's latest status. [`InstanceStatus`](crate::failover::InstanceStatus) explains
+    /// the values.
     Instance {
         node: NodeName,
         silent: Millis,

@@ -72,7 +72,8 @@ pub enum Acks {
     /// It acknowledges a write only once this many replicas have it, and never falls back to fewer.
     WaitFor(u32),
     /// It is an interim primary, which serves its replicas and takes no writes. Only a store that
-    /// reports [`AckControl::RefusesWrites`](crate::records::AckControl::RefusesWrites) is asked for this.
+    /// reports [`AckControl::RefusesWrites`](crate::records::AckControl::RefusesWrites) is asked
+    /// for this.
     RefuseWrites,
 }
 

@@ -1,8 +1,8 @@
 //! Turns reasons into sentences, with one file for each kind of reason.
 //!
-//! A reason is an enum with values, such as [`Problem`](crate::health::Problem). Code that decides builds
-//! reasons and never sentences. So programs and tests compare values, and a new wording changes no
-//! replicated state.
+//! A reason is an enum with values, such as [`Problem`](crate::health::Problem). Code that decides
+//! builds reasons and never sentences. So programs and tests compare values, and a new wording
+//! changes no replicated state.
 //!
 //! The protocol and the output of `--json` carry the variant's name as `code`, its values and the
 //! sentence, so a client can show the server's sentence for a variant that it does not know. The

@@ -12,7 +12,7 @@ const POSTGRES: RealPlan = RealPlan {
     flavor: Flavor::Sql,
     driver: driver_of::<Modelled>,
     name: "postgres",
-    shapes: include_str!("../../../../../tests/world/shapes-postgres.txt"),
+    shapes: include_str!("../../../../../tests/simulations/world/shapes-postgres.txt"),
     steps: &[
         "AskForCopy",
         "Attach",

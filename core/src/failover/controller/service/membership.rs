@@ -1,5 +1,5 @@
-//! Decides when the members of a service change. `core/src/failover/planner/members/mod.rs` has the steps
-//! themselves, and `docs/concepts/protocol.md` says why they are safe.
+//! Decides when the members of a service change. `core/src/failover/planner/members/mod.rs` has the
+//! steps themselves, and `docs/concepts/protocol.md` says why they are safe.
 //!
 //! Most steps need a barrier. The leader asks the primary for one with a survey, which its agent
 //! answers once the rest of the same directive is in force. No timer in this file matters for

@@ -1,10 +1,10 @@
 //! Chooses the new primary. Failovers, dry runs and `what-if` all use this one function. It knows
 //! nothing about time or messages.
 //!
-//! [`choose`] takes the first [`Ground`](crate::records::Ground) that applies: a proof by the replicas, a
-//! proof by the old primary's identity, the best survivor, and then a permission. [`answers`]
-//! orders the candidates by their data, [`restarted`] has the two grounds that need the old
-//! primary, [`absent`] finds the copies that may have more, and [`gap`] says why there is none.
+//! [`choose`] takes the first [`Ground`](crate::records::Ground) that applies: a proof by the
+//! replicas, a proof by the old primary's identity, the best survivor, and then a permission.
+//! [`answers`] orders the candidates by their data, [`restarted`] has the two grounds that need the
+//! old primary, [`absent`] finds the copies that may have more, and [`gap`] says why there is none.
 //!
 //! # The proof by the replicas
 //!
@@ -16,8 +16,8 @@
 //! in-sync instance. In that case the chosen instance has every acknowledged write.
 //!
 //! The receipt contains the positions, and `apply` derives the claim from them again
-//! (`core/src/state/apply/proof.rs`). A test tries every combination from a table of answers for up to
-//! four replicas, and compares both results with what the replicas really contain.
+//! (`core/src/state/apply/proof.rs`). A test tries every combination from a table of answers for up
+//! to four replicas, and compares both results with what the replicas really contain.
 
 mod absent;
 mod answers;

@@ -29,7 +29,7 @@ use harness::template::Template;
 
 /// The files and accounts of the servers in the other tests. That crate depends on this one, so its
 /// sources are included.
-#[path = "../../../../../../tests/src/mariadb"]
+#[path = "../../../../../../tests/kit/src/mariadb"]
 #[allow(dead_code, unreachable_pub, reason = "other tests use the rest")]
 mod harness {
     pub mod config;

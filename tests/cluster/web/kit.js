@@ -1,0 +1,94 @@
+// Finds the example cluster that `tests/cluster/web.rs` has started, and starts commands and a browser.
+const { execFile, spawn } = require('node:child_process');
+const { once } = require('node:events');
+const fs = require('node:fs');
+const http = require('node:http');
+const os = require('node:os');
+const path = require('node:path');
+const readline = require('node:readline');
+const { setTimeout: sleep } = require('node:timers/promises');
+
+const PROGRAM = process.env.TENURE_PROGRAM;
+// How long anything may take on a busy machine.
+const BOUND_MS = 90e3;
+const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'tenure-web-'));
+const env = { PATH: process.env.PATH, HOME: directory, TMPDIR: directory, USER: 'alice' };
+const children = [];
+process.on('exit', () => {
+  children.forEach((child) => child.kill('SIGKILL'));
+  fs.rmSync(directory, { recursive: true, force: true, maxRetries: 10 });
+});
+for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => process.exit(1));
+
+async function until(what, check) {
+  for (const end = Date.now() + BOUND_MS; Date.now() < end; await sleep(50)) {
+    const found = await check();
+    if (found) return found;
+  }
+  throw new Error(`not within ${BOUND_MS} ms: ${what}`);
+}
+
+// Starts a command that prints lines of JSON.
+function start(...words) {
+  const child = spawn(PROGRAM, ['--json', ...words], { env, stdio: ['ignore', 'pipe', 'inherit'] });
+  children.push(child);
+  const [lines, ended] = [[], once(child, 'exit')];
+  readline.createInterface(child.stdout).on('line', (line) => lines.push(JSON.parse(line)));
+  const line = (isIt) => until(`a line with ${isIt}`, () => {
+    if (child.exitCode !== null) throw new Error(`${words} ended`);
+    return lines.findLast(isIt);
+  });
+  return { lines, line, pid: child.pid, stop: () => (child.kill('SIGINT'), ended) };
+}
+
+// Runs a command, and returns its answer or its error.
+const run = (...words) => new Promise((done) => {
+  execFile(PROGRAM, ['--json', ...words], { env, maxBuffer: 1 << 26 }, (_, out, error) => done(out || error));
+}).then(JSON.parse);
+
+async function example() {
+  const dir = process.env.TENURE_EXAMPLE;
+  const read = () => JSON.parse(fs.readFileSync(path.join(dir, 'deployment.json')));
+  const { servers, credentials } = read();
+  const ask = (...words) => run('--server', servers.join(), ...words);
+  // The process of a server, by its number, or of a store, by its node.
+  const pidOf = (process, name) => read().pids[process][`${name}`.at(-1) - 1];
+  // Waits until all replicas are in sync and a failover would work. Returns the assignment.
+  const settled = () => until('redis-server settles', async () => {
+    const now = await ask('primary', 'redis-server');
+    return now.in_sync?.length === 3 && (await ask('explain', 'redis-server')).blocker?.kind === 'nothing' && now;
+  });
+  const leader = await until('a leader', async () => (await ask(...(credentials ? ['--credentials', credentials] : []), 'status')).leader);
+  return { dir, credentials, servers, ask, pidOf, settled, follower: `http://${servers[leader % servers.length]}` };
+}
+
+// Unlike fetch, this sends any header.
+async function open(address, { body, ...options } = {}) {
+  const module = address.startsWith('https') ? require('node:https') : http;
+  const [answer] = await once(module.request(address, { agent: false, ...options }).end(body), 'response');
+  return answer;
+}
+
+async function request(address, options) {
+  const answer = await open(address, options);
+  const text = Buffer.concat(await answer.toArray()).toString();
+  return { code: answer.statusCode, headers: answer.headers, json: answer.headers['content-type'] === 'application/json' && JSON.parse(text) };
+}
+
+const post = (address, body, { headers, ...options } = {}) =>
+  request(address, { method: 'POST', body: JSON.stringify(body), headers: { 'content-type': 'application/json', ...headers }, ...options });
+
+// `errors` collects what the web UI's console shows as an error or a warning.
+async function browser() {
+  const executablePath = process.env.PATH.split(':').map((it) => path.join(it, 'chromium')).find(fs.existsSync);
+  const chromium = await require('playwright-core').chromium.launch({ executablePath, args: ['--disable-gpu'] });
+  const page = await chromium.newPage({ viewport: { width: 1280, height: 800 }, permissions: ['clipboard-read'] });
+  page.setDefaultTimeout(BOUND_MS);
+  const errors = [];
+  page.on('console', (it) => ['error', 'warning'].includes(it.type()) && errors.push(`${it.text()} ${it.location().url}`));
+  page.on('pageerror', (error) => errors.push(error.stack));
+  const loaded = () => page.locator('body:has(.pulse.ok):has(h1):not(:has([aria-busy]))').filter({ hasNotText: /Asking the|has not answered/ }).waitFor();
+  return { page, errors, loaded, stop: () => chromium.close() };
+}
+
+module.exports = { browser, example, directory, open, post, request, run, sleep, start, until };
