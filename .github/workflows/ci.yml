@@ -21,7 +21,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: Swatinem/rust-cache@v2
       - run: cargo test --locked
 
@@ -30,7 +30,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: cargo xtask verify features
 
   # Format, lints, `cargo test` and the smoke tier. The nightly workflow runs all other tests.
@@ -42,8 +42,8 @@ jobs:
       # Namespaces and mounts need the privilege. `--init` reaps the processes whose parents a test has killed.
       options: --privileged --init --shm-size 2g
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
       - uses: taiki-e/install-action@v2

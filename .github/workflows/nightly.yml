@@ -47,13 +47,13 @@ jobs:
           - { check: book, tool: mdbook@0.5.2 }
           - { check: verify mutants, tool: cargo-mutants }
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The upgrade tests build the latest release from the history.
           fetch-depth: 0
       # The checkout belongs to another user than the container's.
       - run: git config --global --add safe.directory "$PWD"
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
       - if: matrix.tool
@@ -62,7 +62,7 @@ jobs:
           tool: ${{ matrix.tool }}
       # MySQL, PostgreSQL 18, Go and the other versions of the stores come from conda-forge.
       - if: matrix.install
-        uses: mamba-org/setup-micromamba@v2
+        uses: mamba-org/setup-micromamba@v3
       - if: matrix.install
         env:
           NEEDS: ${{ matrix.install }}
@@ -79,8 +79,8 @@ jobs:
       image: rust:1.100-bookworm
       options: --privileged --init --shm-size 2g
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
       - name: Install the tools and the applications
@@ -99,7 +99,7 @@ jobs:
           export TMPDIR="$RUNNER_TEMP" APP_PYTHON="$RUNNER_TEMP/python/bin/python" NODE_PATH="$RUNNER_TEMP/node/node_modules"
           tests/packages/trial "$RUNNER_TEMP/debian" target/release/tenure
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: trial-log
           path: target/trial.log
@@ -108,7 +108,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: taiki-e/install-action@v2
         with:
           tool: cargo-deny

@@ -18,7 +18,7 @@ jobs:
       # `--init` reaps the processes whose parents a test has killed.
       options: --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: apt-get update && apt-get install --yes --no-install-recommends musl-tools rpm
       - run: packaging/release "$GITHUB_REF_NAME"
       # No other workflow runs a program that is linked with musl.
@@ -28,7 +28,7 @@ jobs:
           # Some tests look for the program in PATH, by its usual name.
           install -D target/dist/*-static target/static/tenure
           TENURE_PROGRAM=$PWD/target/static/tenure cargo test --locked --test e2e --test demo
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: release
           path: target/dist
@@ -42,7 +42,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: release
       - run: sha256sum --check --strict SHA256SUMS
