@@ -13,9 +13,10 @@ use super::{
 };
 use crate::{Error, FailoverOptions, MovedPrimary, ReseedOptions, names};
 use serde::Serialize;
-use tenure_core::failover::decision::{Blocker, Fact, PlanBlocker, PlanStep};
+use tenure_core::failover::decision::{Blocker, Fact};
 use tenure_core::health::{Problem, adoption};
 use tenure_core::records::{Health, Mode, NodeRef, Policy, Scope, Subject};
+use tenure_core::state::topology::{PlanBlocker, PlanStep};
 use tenure_core::state::topology::{Topology, TopologyPlan};
 use tenure_core::state::{Command, Created, Done, RecordKind, State};
 use tenure_core::values::limits::{BATCH_COMMANDS_MAX, RECEIPTS_PER_SERVICE_MAX};

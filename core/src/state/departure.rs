@@ -2,9 +2,9 @@
 //! expected back.
 //!
 //! Nothing waits for an instance that has left by a clean exit, and the leader removes an
-//! *ephemeral* node once its process is gone (`controller/cluster/dismissal.rs`). A process with
-//! the shared credentials of a user calls `Sponsor` to get such a node with a key of its own, so
-//! sessions and pledges still see one key for each node.
+//! *ephemeral* node once its process is gone (`failover/controller/cluster/dismissal.rs`). A
+//! process with the shared credentials of a user calls `Sponsor` to get such a node with a key of
+//! its own, so sessions and pledges still see one key for each node.
 
 use crate::access::Principal;
 use crate::records::{Instance, InstanceFacts, NodeRecord, Policy};

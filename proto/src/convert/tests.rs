@@ -91,7 +91,7 @@ fn every_command_comes_back_as_it_was() {
             Ok(&command)
         );
         let step = TopologyStep {
-            what: tenure_core::failover::decision::PlanStep::RemoveService {
+            what: tenure_core::state::topology::PlanStep::RemoveService {
                 service: tenure_core::values::ServiceName::new("web").unwrap(),
             },
             command,

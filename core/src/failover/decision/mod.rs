@@ -4,13 +4,11 @@
 
 mod blocker;
 mod explanation;
-mod plan;
 mod problem;
 mod replica;
 
 pub use blocker::{Blocker, BlockerKind, Excluded, Missing, ProofGap, Unusable};
 pub use explanation::{Activity, Fact, Pledge, SwitchoverStep};
-pub use plan::{Obstacle, PlanBlocker, PlanStep};
 pub use problem::NodeProblem;
 pub use replica::{Lag, Replica, ReplicaState};
 

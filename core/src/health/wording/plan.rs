@@ -1,6 +1,6 @@
 //! The sentences for the steps and the blockers of a topology's plan.
 
-use crate::failover::decision::{Obstacle, PlanBlocker, PlanStep};
+use crate::state::topology::{Obstacle, PlanBlocker, PlanStep};
 use crate::values::grammar::counted;
 use std::fmt;
 

@@ -4,9 +4,11 @@
 //! primary of a service, but never moves a primary. Moving one is a decision about data, not about
 //! layout.
 
+mod steps;
 mod surplus;
 
-use crate::failover::decision::{Obstacle, PlanBlocker, PlanStep};
+pub use steps::{Obstacle, PlanBlocker, PlanStep};
+
 use crate::records::{NodeRecord, NodeRef, PinKind, Policy, Service, ServiceKind, Subject};
 use crate::state::{Command, State};
 use crate::values::{Attributes, Endpoint, Epoch, NodeName, Note, ServiceName, Zone};

@@ -1,9 +1,9 @@
 //! Plans for what a topology does not name: removes it, or says why it stays.
 
 use super::TopologyPlan;
-use crate::failover::decision::{Obstacle, PlanStep};
 use crate::records::{Instance, InstanceRole, Lifecycle, NodeRecord, NodeRef, Service, Subject};
 use crate::state::topology::Topology;
+use crate::state::topology::{Obstacle, PlanStep};
 use crate::state::{Command, State};
 use crate::values::{NodeId, NodeName, Note, ServiceName};
 use std::collections::BTreeSet;

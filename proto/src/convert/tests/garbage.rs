@@ -72,7 +72,7 @@ fn rejects() -> Vec<Reject> {
 
 fn steps() -> Vec<TopologyStep> {
     let step = |command| TopologyStep {
-        what: tenure_core::failover::decision::PlanStep::RemoveService {
+        what: tenure_core::state::topology::PlanStep::RemoveService {
             service: tenure_core::values::ServiceName::new("web").unwrap(),
         },
         command,

@@ -1,4 +1,5 @@
 //! What a plan does to make the cluster match the topology, and what it cannot do.
+#![allow(missing_docs, reason = "the comment of a variant explains its values")]
 
 use crate::records::{Lifecycle, NodeRef, ServiceKind, Subject};
 use crate::values::{NodeName, Note, ServiceName, Unknown};
