@@ -191,6 +191,7 @@ const OWNED: &[(&str, &[&str])] = &[
             "server",
             "client",
             "tests",
+            DATABASES,
             "tests/simulations/system",
             "benches",
         ],

@@ -11,11 +11,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use std::fmt::{Debug, Display};
 use tenure_core::access::{AccessProblem, Denied};
 use tenure_core::copies::CopiesRefusal;
-use tenure_core::failover::decision::{
-    Activity, Blocker, Fact, NodeProblem, Obstacle, PlanBlocker, PlanStep, ProofGap,
-};
+use tenure_core::failover::decision::{Activity, Blocker, Fact, NodeProblem, ProofGap};
 use tenure_core::health::{Problem, RunbookCode, Severity};
 use tenure_core::records::{Evidence, HistoryEvent, PassedOver, PolicyError, Subject};
+use tenure_core::state::topology::{Obstacle, PlanBlocker, PlanStep};
 use tenure_core::state::{Detail, Reject};
 use tenure_core::values::{NodeName, ServerId, ServiceName};
 

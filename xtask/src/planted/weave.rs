@@ -11,12 +11,12 @@ pub const VARIABLE: &str = "TENURE_PLANTED";
 
 /// The model world, relative to the core's directory. The core's tests need it, and some bugs are
 /// planted in it.
-const WORLD: &str = "../tests/world";
+const WORLD: &str = "../tests/simulations/world";
 /// The random generator, without which the model world does not build.
-const DICE: &str = "../tests/dice";
+const DICE: &str = "../tests/kit/dice";
 
 /// The crate roots that the switch is written into.
-const ROOTS: &[&str] = &["src/lib.rs", "../tests/world/src/lib.rs"];
+const ROOTS: &[&str] = &["src/lib.rs", "../tests/simulations/world/src/lib.rs"];
 
 /// Puts every bug into the text of one file.
 ///
