@@ -22,6 +22,9 @@
 //!   `core/src/failover/controller/cluster/witnesses.rs`).
 //! - Every server counts the agents in a [`Census`], and stops only if it is no part of a living
 //!   cluster (R7, [`AgentCounts::supersession`]).
+//!
+//! [`Assurances`]: crate::records::Assurances
+//! [`Signature`]: crate::records::Signature
 
 mod allegiance;
 mod census;

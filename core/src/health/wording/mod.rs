@@ -20,7 +20,10 @@
 //! `core/tests/reasons` has an example of every reason.
 //!
 //! The messages are for somebody who was just woken. They say what is so, then why, and then what
-//! to do. They use names instead of ids, and [`counted`], [`listed`] and [`size`] for numbers.
+//! to do. They use names instead of ids, and [`grammar`] for numbers.
+//!
+//! [`Unknown`]: crate::values::Unknown
+//! [`grammar`]: crate::values::grammar
 
 mod access;
 mod blocker;
