@@ -174,14 +174,14 @@ impl Position {
     /// Compares the data at this position with those at `other`.
     ///
     /// ```
-    /// use tenure_core::{Ancestor, Comparison, HistoryId, Position};
+    /// use tenure_core::values::{Ancestor, Comparison, HistoryId, Position};
     ///
     /// let (old, new) = (HistoryId::new("old")?, HistoryId::new("new")?);
     /// let parent = Ancestor { history: old.clone(), until: 472 };
     /// let lagging = Position::descended(new, 472, [parent]);
     /// assert_eq!(lagging.compare(&Position::at(old, 426_912)), Comparison::Behind);
     /// assert_eq!(lagging.compare(&Position::Unknown), Comparison::NotComparable);
-    /// # Ok::<(), tenure_core::TextError>(())
+    /// # Ok::<(), tenure_core::values::TextError>(())
     /// ```
     #[must_use]
     pub fn compare(&self, other: &Self) -> Comparison {
