@@ -1,5 +1,5 @@
 # Tests of docs/examples/alerts.yml, for `promtool test rules`. Each check lists all alerts that fire at its time.
-rule_files: [../../docs/examples/alerts.yml]
+rule_files: [../../../docs/examples/alerts.yml]
 evaluation_interval: 15s
 tests:
   - name: an election is no alert, a lost quorum is

@@ -1,5 +1,5 @@
 # As alerts_test.yml, for alerts that take hours. Fewer evaluations keep the test short.
-rule_files: [../../docs/examples/alerts.yml]
+rule_files: [../../../docs/examples/alerts.yml]
 evaluation_interval: 4m
 tests:
   - name: a loss that no single server shows as a step

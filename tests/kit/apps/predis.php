@@ -1,6 +1,6 @@
 <?php
 // tests/kit/src/redis/apps.rs describes the arguments and the output.
-require __DIR__ . '/../../target/tools/debian/usr/share/php/Predis/autoload.php';
+require __DIR__ . '/../../../target/tools/debian/usr/share/php/Predis/autoload.php';
 
 [, $name, $key] = $argv;
 $sentinels = array_map(fn ($port) => "tcp://127.0.0.1:$port?timeout=1", array_slice($argv, 3));

@@ -1,5 +1,5 @@
 # tests/kit/src/redis/apps.rs describes the arguments and the output.
-$LOAD_PATH.concat(Dir["#{__dir__}/../../target/tools/debian/usr/share/rubygems-integration/all/gems/*/lib"])
+$LOAD_PATH.concat(Dir["#{__dir__}/../../../target/tools/debian/usr/share/rubygems-integration/all/gems/*/lib"])
 require "redis-client"
 
 $stdout.sync = true

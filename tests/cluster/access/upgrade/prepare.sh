@@ -3,7 +3,7 @@
 
 scripts=$(dirname "${BASH_SOURCE[0]}")
 cp "$scripts"/{machine,"$1"}.sh ~
-export EXAMPLES=$scripts/../../../docs/examples/cluster
+export EXAMPLES=$scripts/../../../../docs/examples/cluster
 mkdir ~/old ~/new
 ln -L "$2" ~/old/tenure 2> /dev/null || cp "$2" ~/old/tenure
 ln -L "$3" ~/new/tenure 2> /dev/null || cp "$3" ~/new/tenure
