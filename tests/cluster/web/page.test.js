@@ -52,7 +52,8 @@ test('why did it move, and was anything lost?', async () => {
 
 test('what happens if the new primary dies now, before and after a review?', async () => {
   await press('link', now);
-  await sees('region', `If ${now} dies now`, 'No failover');
+  // The first failover of a series delays the next by a second, however long `anti_flap` is.
+  await sees('region', `If ${now} dies now`, /db-\d takes over/);
   await page.goBack();
   await press('button', 'Review…');
   await press('button', 'Review');
