@@ -15,10 +15,9 @@
 //! on as a failover that may lose nothing. Once `Promote` is proposed, however, only the log can
 //! end the pause, and the health is CRITICAL when that time is over.
 //!
-//! A program has no data, so there is nothing to catch up. The leader asks the program to stop, and
-//! goes on renewing its lease until it has. The node itself ends the renewals after `stop_timeout`,
-//! and reports whether the program has let go, so that the receipt can tell a handover from a lease
-//! that ran out.
+//! `stateless.rs` has the steps that replace these for a service without data.
+
+mod stateless;
 
 use super::{
     View,
@@ -40,12 +39,20 @@ pub(crate) struct Switchover {
     pub change: Change,
     pub to: Member,
     step: Step,
+    way: Way,
     /// When the leader began to wait for the candidate, or last gave the primary a new order.
     since: Moment,
     /// The end of the budget. The leader then cancels the switchover, unless it is proposed.
     until: Moment,
     /// When the leader last proposed the entry of [`LogCheck`].
     log_asked_at: Option<Moment>,
+}
+
+/// What must reach the candidate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Way {
+    Data,
+    OnlyLease,
 }
 
 /// Each [`SwitchoverStep`], with the position that it waits for.
@@ -103,12 +110,6 @@ fn goal_of(status: &InstanceStatus) -> Option<&Position> {
     Some(&status.report.position).filter(|position| **position != Position::Unknown)
 }
 
-/// No candidate has to catch up with a stateless primary, but it may take the rest of its lease to
-/// stop.
-fn stateless_fence_time(view: &View<'_>) -> Millis {
-    view.switchover_budget().plus(view.primary_lease())
-}
-
 impl Switchover {
     /// Begins a switchover, if there is a candidate.
     pub fn begin(
@@ -138,9 +139,12 @@ impl Switchover {
             Initiator::Operator
         };
         let to = candidates::for_switchover(view, to, initiator)?;
-        // A stuck primary takes no writes, and a stateless one has none. There is nothing to wait
-        // for.
-        let (step, budget) = match goal_of(status).filter(|_| !is_stuck && !view.policy.stateless) {
+        let (way, awaited) = match view.policy.stateless {
+            true => (Way::OnlyLease, None),
+            // A stuck primary takes no writes, so there is nothing to wait for.
+            false => (Way::Data, goal_of(status).filter(|_| !is_stuck)),
+        };
+        let (step, budget) = match awaited {
             Some(at) => (
                 Step::Approach(Goal::new(at, view.now, effects)),
                 APPROACH_WITHIN,
@@ -151,6 +155,7 @@ impl Switchover {
             change: Change::new(cause, primary, view.now, request),
             to,
             step,
+            way,
             since: view.now,
             until: view.now.after(budget),
             log_asked_at: None,
@@ -160,33 +165,29 @@ impl Switchover {
     /// Takes every step that is possible now. A blocker cancels the switchover.
     pub fn advance(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<(), Blocker> {
         self.check(view)?;
-        let (now, to) = (view.now, self.to.node);
-        if matches!(&self.step, Step::Approach(goal) if goal.is_reached(view, to)) {
+        if matches!(&self.step, Step::Approach(goal) if goal.is_reached(view, self.to.node)) {
             self.end_approach_if_near(view, effects);
         }
         if let Step::CheckLog(check) = self.step {
             self.check_log(view, check, effects);
             return Ok(());
         }
-        if view.policy.stateless {
-            if matches!(
-                self.status(view).map(|status| status.primary_state),
-                Some(PrimaryState::Idle(_))
-            ) {
-                // The answer to this heartbeat must not renew the lease.
-                self.step = Step::Fence;
-                self.change.mark(Phase::Fenced, now);
-                self.promote(view, Position::Empty, Position::Empty, effects);
-            }
-            return Ok(());
+        match self.way {
+            Way::Data => self.hand_data_over(view, effects),
+            Way::OnlyLease => self.hand_lease_over(view, effects),
         }
+        Ok(())
+    }
+
+    fn hand_data_over(&mut self, view: &View<'_>, effects: &mut Effects) {
+        let (now, to) = (view.now, self.to.node);
         if let (Step::Quiesce, Some((PrimaryState::Quiesced(_), at))) =
             (&self.step, self.reply(view))
         {
             self.change.base = now;
             self.change.mark(Phase::Detected, now);
             self.step = Step::CatchUp(Goal::new(at, now, effects));
-            return Ok(());
+            return;
         }
         if matches!(&self.step, Step::CatchUp(goal) if goal.is_reached(view, to)) {
             (self.step, self.since) = (Step::Fence, now);
@@ -198,11 +199,11 @@ impl Switchover {
         if let Step::Verify(goal) = &self.step
             && let Some(at) = goal.reached_at(view, to)
         {
-            self.promote(view, goal.position.clone(), at.clone(), effects);
+            let promotion = self.promotion_of_equal(view, goal.position.clone(), at.clone());
+            self.promote(view, promotion, effects);
         } else {
             self.ask_again(view, effects);
         }
-        Ok(())
     }
 
     /// Goes on after the promotion has become void, for example because the quorum was late. The
@@ -220,7 +221,7 @@ impl Switchover {
     /// position any more. To cancel the switchover then would not bring the primary back.
     pub fn as_failover(&self, view: &View<'_>) -> Option<Failover> {
         let from = self.change.primary;
-        if view.policy.stateless || !self.has_fence_begun() || view.assignment.primary != Some(from)
+        if self.way != Way::Data || !self.has_fence_begun() || view.assignment.primary != Some(from)
         {
             return None;
         }
@@ -261,7 +262,7 @@ impl Switchover {
             });
         }
         // A primary may well obey the fence by ending its process.
-        let may_exit = view.policy.stateless || self.has_fence_begun();
+        let may_exit = self.way == Way::OnlyLease || self.has_fence_begun();
         if view
             .status(from)
             .is_none_or(|status| status.presence == Presence::Exited && !may_exit)
@@ -319,16 +320,9 @@ impl Switchover {
 
     /// Takes the first step that clients notice.
     fn stop_primary(&mut self, view: &View<'_>) {
-        let is_program = view.primary_says(|facts| facts.program.is_some());
-        let (step, budget) = if !view.policy.stateless {
-            (Step::Quiesce, view.switchover_budget())
-        } else if is_program && self.change.cause != Cause::Stuck {
-            // The node itself ends the lease after `stop_timeout`. A stuck program does no work
-            // that is worth the wait.
-            let budget = view.policy.stop_timeout().plus(stateless_fence_time(view));
-            (Step::WindDown, budget)
-        } else {
-            (Step::Fence, stateless_fence_time(view))
+        let (step, budget) = match self.way {
+            Way::Data => (Step::Quiesce, view.switchover_budget()),
+            Way::OnlyLease => stateless::first_step(view, self.change.cause),
         };
         (self.step, self.since, self.until) = (step, view.now, view.now.after(budget));
     }
@@ -365,38 +359,50 @@ impl Switchover {
         }
     }
 
-    /// `position` is the candidate's. Both positions are from after the fence.
-    fn promote(
-        &mut self,
+    /// The promotion of the candidate, which keeps the old primary in sync.
+    fn promotion(
+        &self,
         view: &View<'_>,
-        old_primary: Position,
-        position: Position,
-        effects: &mut Effects,
-    ) {
-        self.change.mark(Phase::Surveyed, view.now);
+        candidate: Considered,
+        completeness: Completeness,
+    ) -> Promotion {
         let in_sync = [self.change.primary.node, self.to.node];
         let others = view.assignment.acknowledgers();
-        let node = view.ctx.name_of(self.change.primary.node);
-        let promotion = Promotion {
+        Promotion {
             to: self.to,
             in_sync: in_sync.into(),
             syncing: others.filter(|node| !in_sync.contains(node)).collect(),
             fence: FenceProof::Confirmed,
-            completeness: match view.policy.stateless {
-                true => Completeness::Stateless,
-                false => Completeness::Equal,
-            },
-            evidence: Vec::from_iter(
-                (!view.policy.stateless).then_some(Evidence::WritesPaused { node }),
-            ),
-            considered: vec![Considered {
-                node: self.to.node,
-                position,
-                passed_over: None,
-                restarted: !view.policy.stateless && !view.has_logged_data(self.to.node),
-            }],
-            old_primary,
+            completeness,
+            evidence: Vec::new(),
+            considered: vec![candidate],
+            old_primary: Position::Empty,
+        }
+    }
+
+    /// `position` is the candidate's. Both positions are from after the fence.
+    fn promotion_of_equal(
+        &self,
+        view: &View<'_>,
+        old_primary: Position,
+        position: Position,
+    ) -> Promotion {
+        let node = view.ctx.name_of(self.change.primary.node);
+        let candidate = Considered {
+            node: self.to.node,
+            position,
+            passed_over: None,
+            restarted: !view.has_logged_data(self.to.node),
         };
+        Promotion {
+            evidence: vec![Evidence::WritesPaused { node }],
+            old_primary,
+            ..self.promotion(view, candidate, Completeness::Equal)
+        }
+    }
+
+    fn promote(&mut self, view: &View<'_>, promotion: Promotion, effects: &mut Effects) {
+        self.change.mark(Phase::Surveyed, view.now);
         self.change.propose(view, promotion, effects);
         // A program that has stopped early must not leave the rest of its time to the log.
         self.until = self.until.min(view.now.after(view.switchover_budget()));
