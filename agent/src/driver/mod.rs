@@ -6,6 +6,7 @@
 //!
 //! | Module | Helps with |
 //! |---|---|
+//! | [`shell`] | joining a database's pure memory to its connections, its journal and the clock |
 //! | [`settings`] | reading the table `settings`, with its passwords and TLS |
 //! | [`net`] | reaching an instance, also while the name server is down |
 //! | [`process`] | starting and stopping the store's process, and proving its exit |
@@ -41,6 +42,7 @@ pub mod release;
 pub mod runs;
 mod session;
 pub mod settings;
+pub mod shell;
 mod state_file;
 mod tools;
 

@@ -151,7 +151,7 @@ impl Supervisor {
         self.presence.watch()
     }
 
-    /// The body of [`Store::accept`](tenure_client::Store::accept).
+    /// Hears of a request before it begins, and may replace a host name in it by an address.
     ///
     /// # Errors
     /// Another agent manages the instance.
@@ -170,8 +170,7 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Notes that a request was fulfilled. Call this from
-    /// [`Store::concluded`](tenure_client::Store::concluded).
+    /// Notes that a request was fulfilled.
     pub fn fulfilled(&mut self, request: &StoreRequest) {
         self.last_seen.fulfilled(request);
     }
