@@ -51,15 +51,32 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ),
     (
         "agent/drivers/redis",
-        &["core", "host", "client", "agent", GARBLE, PORTS, WORLD],
+        &[
+            "core",
+            "host",
+            "client",
+            "agent",
+            GARBLE,
+            PORTS,
+            WORLD,
+            SIMULATED_DRIVERS,
+        ],
     ),
     (
         "agent/drivers/mysql",
-        &["core", "host", "client", "agent", PORTS, WORLD],
+        &[
+            "core",
+            "host",
+            "client",
+            "agent",
+            PORTS,
+            WORLD,
+            SIMULATED_DRIVERS,
+        ],
     ),
     (
         "agent/drivers/postgres",
-        &["core", "host", "client", "agent", WORLD],
+        &["core", "host", "client", "agent", WORLD, SIMULATED_DRIVERS],
     ),
     ("agent/drivers/postgres/guard", &[]),
     ("agent/drivers/postgres/guard/workers", &[]),
@@ -92,6 +109,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("tests/kit/recorder", &[]),
     ("tests/simulations/system", EVERYTHING),
     (WORLD, &["core", DICE]),
+    (SIMULATED_DRIVERS, &["core", "client", "agent", WORLD]),
     ("tests/simulations/models", &["core"]),
     (DICE, &[]),
     (VIRTUAL_TIME, &["proto", "storage"]),
@@ -109,6 +127,8 @@ const DICE: &str = "tests/kit/dice";
 const GARBLE: &str = "tests/kit/garble";
 /// The model world, for the simulations of the core and of the stores.
 const WORLD: &str = "tests/simulations/world";
+/// The shell of the database drivers in that world.
+const SIMULATED_DRIVERS: &str = "tests/simulations/drivers";
 /// The simulated clock, network and processes.
 const VIRTUAL_TIME: &str = "tests/kit/virtual-time";
 /// Ports for tests that start servers.
@@ -135,6 +155,7 @@ const EVERYTHING: &[&str] = &[
     "tests/kit/recorder",
     "tests/simulations/system",
     WORLD,
+    SIMULATED_DRIVERS,
     DICE,
     VIRTUAL_TIME,
     GARBLE,

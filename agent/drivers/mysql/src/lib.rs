@@ -68,18 +68,17 @@ use std::time::Duration;
 use tenure_agent::driver::helper::Donor;
 use tenure_agent::driver::process::Supervisor;
 use tenure_agent::driver::process::pid::LocalProcess;
+use tenure_agent::driver::shell::{self, Database, DriverMemory as _, Machine, Shell, Tasks};
 use tenure_agent::driver::{
     Driver, DriverKind, InstanceAt, Journal, LongStep, ProxyBarriers, SettingsError,
 };
-use tenure_client::store::{FenceResult, Purpose, Reconciler, Store, StoreError, WriteAccess};
-use tenure_core::failover::store::{
-    Attempt, FenceKind, Goal, Next, Observation, Repairs, StoreRequest, Upkeep,
-};
-use tenure_core::values::{Endpoint, Epoch, Moment};
-use tokio::time::Instant;
+use tenure_client::store::{Purpose, StoreError, WriteAccess};
+use tenure_core::failover::store::{FenceKind, Observation};
+use tenure_core::values::Endpoint;
 
 use connection::Connections;
 use facts::gtid::Gtids;
+use facts::status::Status;
 pub use facts::variables::settings_table;
 use facts::{Notes, Reading, Tail, TailKey};
 use memory::{Effect, Memory, Task};
@@ -107,13 +106,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(10);
 struct Mysql {
     instance: InstanceAt,
     settings: Arc<Settings>,
-    /// Change it only through [`Self::remember`].
-    memory: Memory,
-    /// The origin of the memory's time.
-    began: Instant,
-    journal: Journal<Notes>,
+    shell: Shell<Memory>,
     connections: Connections,
-    supervisor: Supervisor,
     /// As [`Effect::HoldProcess`].
     held_process: Option<LocalProcess>,
     logins: checks::Logins,
@@ -134,18 +128,10 @@ struct Mysql {
 fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsError> {
     let settings = Settings::parse(&instance, table)?;
     let (journal, intents) = Journal::open(&instance);
-    let store = Mysql::new(instance, settings, journal);
-    let run = store.journal.notes().reported_run;
-    let presence = store.supervisor.presence();
-    let probe_times = Some(store.supervisor.probe_times());
-    Ok(Driver {
-        reconciler: Reconciler::new(store)
-            .after_run(run)
-            .with_log(intents)
-            .with_presence(presence),
-        copies: None,
-        probe_times,
-    })
+    Ok(shell::driver(
+        Mysql::new(instance, settings, journal),
+        intents,
+    ))
 }
 
 impl Mysql {
@@ -155,7 +141,7 @@ impl Mysql {
         let writer = probe::RowWriter(connections.connector.by(settings.probe_login()));
         let endpoint = settings.endpoint.clone();
         let process = settings.process.clone();
-        let mut supervisor = Supervisor::new(
+        let supervisor = Supervisor::new(
             &instance,
             endpoint,
             process,
@@ -165,16 +151,12 @@ impl Mysql {
         );
         let settings = Arc::new(settings);
         let memory = Memory::new(Arc::clone(&settings), &instance.endpoint, notes.clone());
-        supervisor.managed = memory.is_managed();
         let seconds = Duration::from_secs;
         Self {
             instance,
             settings,
-            memory,
-            began: Instant::now(),
-            journal,
+            shell: Shell::new(memory, journal, supervisor),
             connections,
-            supervisor,
             held_process: None,
             logins: checks::Logins::default(),
             pause: None,
@@ -188,32 +170,19 @@ impl Mysql {
         }
     }
 
-    /// Changes the memory at the present time, saves its notes, and carries out its effects.
-    fn remember<T>(&mut self, change: impl FnOnce(&mut Memory, Moment) -> T) -> T {
-        let now = u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX);
-        let result = change(&mut self.memory, Moment(now));
-        let notes = self.memory.notes();
-        if self.journal.notes() != notes {
-            self.journal.note(|saved| saved.clone_from(notes));
-        }
-        for effect in self.memory.take_effects() {
-            self.carry_out(effect);
-        }
-        result
-    }
-
-    fn carry_out(&mut self, effect: Effect) {
+    fn carry_out_one(&mut self, effect: Effect) {
         let connections = &mut self.connections;
         match effect {
             Effect::UseNewProcess => {
-                connections.process = self.memory.notes().runs.process().map(str::to_owned);
+                let process = self.shell.memory().notes().runs.process();
+                connections.process = process.map(str::to_owned);
                 self.logins = checks::Logins::default();
             }
-            Effect::WatchProcess => self.supervisor.watch(connections.local_process()),
+            Effect::WatchProcess => self.shell.supervisor().watch(connections.local_process()),
             Effect::HoldProcess => self.held_process = connections.local_process(),
-            Effect::TestWrites(epoch) => self.supervisor.keep_probing(epoch),
+            Effect::TestWrites(epoch) => self.shell.supervisor().keep_probing(epoch),
             Effect::ExplainWait(connection, wait) => {
-                self.supervisor.probe().waits_for(connection, wait);
+                self.shell.supervisor().probe().waits_for(connection, wait);
             }
             Effect::OpenCopyPort if self.donor.is_some() => {}
             Effect::OpenCopyPort => self.donor = self.settings.start_donor(&self.instance.endpoint),
@@ -234,10 +203,22 @@ impl Mysql {
     }
 }
 
-impl Store for Mysql {
-    type Facts = Reading;
-    type Step = Step;
+impl Tasks for Mysql {
+    type Memory = Memory;
+    type Host = Machine<Notes>;
 
+    fn shell(&mut self) -> &mut Shell<Memory> {
+        &mut self.shell
+    }
+
+    fn carry_out(&mut self, effects: Vec<Effect>) {
+        for effect in effects {
+            self.carry_out_one(effect);
+        }
+    }
+}
+
+impl Database for Mysql {
     async fn read(&mut self, purpose: Purpose<'_>) -> Result<Reading, StoreError> {
         let answers = match purpose {
             Purpose::Observation => self.query_for_observation().await,
@@ -251,75 +232,41 @@ impl Store for Mysql {
         Ok(inquiry.into_reading())
     }
 
-    fn plan(reading: &Reading, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
-        plan::plan(reading, goal, attempt)
-    }
-
-    async fn run(
+    async fn take(
         &mut self,
         step: &Step,
         reading: &Reading,
+        (): (),
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
-        self.run_step(step, reading, access).await
+        match reading.running() {
+            Some(facts) => self.take_at_running(step, facts, access).await,
+            None => self.take_at_stopped(step, access).await,
+        }
     }
 
     async fn fence(
         &mut self,
         kind: FenceKind,
         access: &WriteAccess,
-    ) -> Result<FenceResult, StoreError> {
-        let fenced = self.fence_or_kill(kind == FenceKind::Switchover, access);
-        fenced.await.map(FenceResult::At)
+    ) -> Result<Option<Status>, StoreError> {
+        self.fence_or_kill(kind == FenceKind::Switchover, access)
+            .await
     }
 
-    fn run_number(&self, _: &Reading) -> u64 {
-        self.memory.notes().runs.number()
-    }
-
-    fn report(&mut self, reading: Reading) -> Observation {
-        let mut seen = self.remember(|memory, now| memory.report(&reading, now));
-        let watching = self.connections.watching.as_ref();
-        let process = watching.and_then(|conn| conn.id);
-        if let Reading::Running(_) = reading {
-            self.supervisor.position = seen.position.clone();
-            self.supervisor.saw(&seen, process);
-            self.supervisor.readiness.report(&mut seen);
+    fn complete(&mut self, reading: &Reading, seen: &mut Observation) {
+        let supervisor = self.shell.supervisor();
+        if reading.running().is_some() {
+            let watching = self.connections.watching.as_ref();
+            supervisor.position = seen.position.clone();
+            supervisor.saw(seen, watching.and_then(|conn| conn.id));
+            supervisor.readiness.report(seen);
         } else {
-            self.supervisor.saw(&seen, None);
+            supervisor.saw(seen, None);
         }
-        seen
     }
 
-    fn repairs(reading: &Reading, upkeep: Upkeep<'_>) -> Repairs<Step> {
-        plan::repairs(reading, upkeep)
-    }
-
-    async fn answers(&mut self, primary: &Endpoint) -> Result<Option<bool>, StoreError> {
-        Ok(Some(self.connections.answers(primary).await))
-    }
-
-    fn rebuild(&mut self, epoch: Epoch) -> Result<(), StoreError> {
-        let dialect = self.connections.watching.as_ref().map(|conn| conn.dialect);
-        self.remember(|memory, _| memory.rebuild(epoch, dialect))
-    }
-
-    async fn accept(&mut self, request: &mut StoreRequest) -> Result<(), StoreError> {
-        self.supervisor.accept(request).await?;
-        if let StoreRequest::Reach { goal, aspect } = request {
-            self.remember(|memory, now| memory.accept(goal, *aspect, now));
-        }
-        Ok(())
-    }
-
-    fn concluded(
-        &mut self,
-        request: &StoreRequest,
-        outcome: Result<Option<&Reading>, &StoreError>,
-    ) {
-        if outcome.is_ok() {
-            self.supervisor.fulfilled(request);
-        }
-        self.remember(|memory, now| memory.concluded(request, outcome.err(), now));
+    async fn answers(&mut self, primary: &Endpoint) -> bool {
+        self.connections.answers(primary).await
     }
 }

@@ -6,11 +6,13 @@
 //! | File | Has |
 //! |---|---|
 //! | this one | the state, and what requests and steps do to it |
+//! | `calls.rs` | the calls of the shell |
 //! | `interpret.rs` | what the first answers of a reading mean, above all for the data's identity |
 //! | `inquiry.rs` | the further questions of a reading, and what their answers mean |
 //! | `report.rs` | what the leader hears |
 
 mod ack_waits;
+mod calls;
 pub(crate) mod copy_progress;
 mod inquiry;
 mod interpret;
@@ -33,7 +35,7 @@ use tenure_agent::driver::former_primary::OldClients;
 use tenure_agent::driver::health::{ConnectionLimit, Wait};
 use tenure_agent::driver::rejoin::RejoinPermit;
 use tenure_client::store::StoreError;
-use tenure_core::failover::store::{Aspect, Goal, StoreRequest};
+use tenure_core::failover::store::{Aspect, Goal};
 use tenure_core::records::TestWrite;
 use tenure_core::values::{Endpoint, Epoch, Millis, Moment};
 
@@ -69,6 +71,8 @@ pub(crate) struct Memory {
     notes: Notes,
     /// Whether the agent has ever sent this instance a command. It changes none before that.
     is_managed: bool,
+    /// The kind of server at the latest observation that it has answered.
+    dialect: Option<Dialect>,
     /// The role that the leader has asked for last, and since when.
     asked: Option<(AskedRole, Moment)>,
     /// As primary: the replicas that may be attached. None until the core names them.
@@ -215,6 +219,7 @@ impl Memory {
             account: replica_user(endpoint),
             is_managed: notes.role.is_some(),
             notes,
+            dialect: None,
             asked: None,
             members: None,
             waits: AckWaits::default(),
@@ -228,14 +233,6 @@ impl Memory {
             has_copy_ended: false,
             effects: Vec::new(),
         }
-    }
-
-    pub(crate) fn notes(&self) -> &Notes {
-        &self.notes
-    }
-
-    pub(crate) fn is_managed(&self) -> bool {
-        self.is_managed
     }
 
     /// Whether the accounts and the plug-ins of this process were once seen in order.
@@ -259,15 +256,10 @@ impl Memory {
         is_due && matches!(goal, Goal::Primary(_))
     }
 
-    /// Hands over what must be done outside. Call this after each change, and save the notes.
-    pub(crate) fn take_effects(&mut self) -> Vec<Effect> {
-        std::mem::take(&mut self.effects)
-    }
-
     // ----- Requests -----
 
     /// Notes that a request for a goal begins. A repetition changes nothing.
-    pub(crate) fn accept(&mut self, goal: &Goal, aspect: Aspect, now: Moment) {
+    fn note_goal(&mut self, goal: &Goal, aspect: Aspect, now: Moment) {
         self.is_managed |= aspect != Aspect::Position;
         let role = match goal {
             Goal::Primary(goal) => AskedRole::Primary(goal.epoch),
@@ -291,67 +283,11 @@ impl Memory {
         }
     }
 
-    /// Notes that a request has ended, with this error if it has failed.
-    pub(crate) fn concluded(
-        &mut self,
-        request: &StoreRequest,
-        error: Option<&StoreError>,
-        now: Moment,
-    ) {
-        let StoreRequest::Reach {
-            goal: Goal::Primary(_) | Goal::Replica { .. },
-            aspect: Aspect::Role,
-        } = request
-        else {
-            return;
-        };
-        self.checks.failed = error.map(|error| (error.clone(), now));
-        if error.is_some() {
-            return;
-        }
-        self.notes.runs.settle_fence();
-        self.forget(Task::Saving);
-        self.forget(Task::Keeping);
-        self.notes.role_reached();
-        if let Some(goal) = request.promotion() {
-            self.checks.promoted_at = Some(now);
-            self.effects.push(Effect::TestWrites(Some(goal.epoch)));
-        }
-    }
-
-    /// Notes that an operator has given up the data in favour of the primary of this epoch.
-    ///
-    /// # Errors
-    /// [`StoreError::Blocked`] if the settings give the agent no way to replace the data.
-    pub(crate) fn rebuild(
-        &mut self,
-        epoch: Epoch,
-        dialect: Option<Dialect>,
-    ) -> Result<(), StoreError> {
-        if dialect == Some(Dialect::MariaDb)
-            && self.settings.reclone.is_none()
-            && self.settings.helper.is_none()
-            && self.settings.process.start.is_none()
-        {
-            let why = "the agent cannot replace the data, because it could not restart the instance. Set `start` or `reclone`";
-            return Err(StoreError::Blocked(why.to_owned()));
-        }
-        self.checks.failed = None;
-        self.notes.order_rebuild(epoch);
-        Ok(())
-    }
-
-    /// Notes that a fence begins.
-    pub(crate) fn begin_fence(&mut self) {
-        self.is_managed = true;
-        self.members = None;
-    }
-
     // ----- Steps -----
 
     /// Notes a step before its statements are sent, because those may take effect without an
     /// answer.
-    pub(crate) fn before_step(&mut self, step: &Step, facts: Option<&Facts>, now: Moment) {
+    fn note_step(&mut self, step: &Step, facts: Option<&Facts>, now: Moment) {
         match (step, facts) {
             // A fence would make an instance count as managed, and so hide it from an adoption.
             (Step::Start, _) if self.is_managed => self.notes.runs.demand_fence(),
@@ -397,7 +333,7 @@ impl Memory {
         clippy::wildcard_enum_match_arm,
         reason = "the next reading shows what most steps have done"
     )]
-    pub(crate) fn after_step(&mut self, step: &Step, facts: &Facts, now: Moment) {
+    fn note_confirmed(&mut self, step: &Step, facts: &Facts, now: Moment) {
         match step {
             Step::Attach { primary, .. } => {
                 if let Some(Ok(theirs)) = &facts.primary {

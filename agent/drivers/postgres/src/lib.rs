@@ -49,22 +49,21 @@ use std::time::Duration;
 
 use tenure_agent::driver::health::Every;
 use tenure_agent::driver::process::Supervisor;
+use tenure_agent::driver::shell::{self, Database, DriverMemory as _, Machine, Shell, Tasks};
 use tenure_agent::driver::{
     Driver, DriverKind, InstanceAt, Journal, LongStep, ProxyBarriers, SettingsError,
 };
-use tenure_client::store::{FenceResult, Purpose, Reconciler, Store, StoreError, WriteAccess};
-use tenure_core::failover::store::{
-    Attempt, FenceKind, Goal, Next, Observation, Repairs, StoreRequest, Upkeep,
-};
-use tenure_core::values::{Endpoint, Epoch, Moment};
+use tenure_client::store::{Purpose, StoreError, WriteAccess};
+use tenure_core::failover::store::{Observation, StoreRequest};
+use tenure_core::records::Unfit;
+use tenure_core::values::{Endpoint, Millis};
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
 use connection::{Connection, Connector, Session};
 use facts::jobs::{Job, JobOutput};
 use facts::{Notes, Reading};
 use host::ExitProof;
-use memory::Memory;
+use memory::{FenceOrder, Memory, Stopped, Wishes};
 use plan::Step;
 use read::{Own, PrimaryWatch};
 use settings::Settings;
@@ -86,18 +85,13 @@ const TIME_LIMIT: Duration = Duration::from_secs(10);
 /// One server: the [`Memory`], and the connections and tasks around it.
 struct Postgres {
     settings: Arc<Settings>,
-    /// Change it only through [`Self::remember`].
-    memory: Memory,
-    /// The origin of the memory's time.
-    began: Instant,
-    journal: Journal<Notes>,
+    shell: Shell<Memory>,
     connector: Connector,
     own: Option<Own>,
     /// The connection to the primary that the instance is being attached to.
     upstream: Option<(Endpoint, Connection)>,
     primary_watch: Option<PrimaryWatch>,
     upkeep: Every,
-    supervisor: Supervisor,
     /// A clone of the one that the supervisor's probe uses.
     writer: run::probe::MessageWriter,
     exit: ExitProof,
@@ -112,7 +106,7 @@ fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsErro
     let exit = ExitProof::new(connector.clone());
     exit.watch(notes.postmaster.as_ref(), false);
     let writer = run::probe::MessageWriter::new(connector.clone());
-    let mut supervisor = Supervisor::new(
+    let supervisor = Supervisor::new(
         &settings.instance,
         connector.endpoint.clone(),
         settings.common.process.clone(),
@@ -120,140 +114,95 @@ fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsErro
         exit.clone(),
         writer.clone(),
     );
-    supervisor.managed = notes.is_managed();
-    let (run, presence) = (notes.reported_run, supervisor.presence());
-    let probe_times = Some(supervisor.probe_times());
-    let store = Postgres {
-        memory: Memory::new(Arc::clone(&settings), notes),
+    let memory = Memory::new(Arc::clone(&settings), notes);
+    let postgres = Postgres {
         settings,
-        began: Instant::now(),
-        journal,
+        shell: Shell::new(memory, journal, supervisor),
         connector,
         own: None,
         upstream: None,
         primary_watch: None,
         upkeep: Every::default(),
-        supervisor,
         writer,
         exit,
         jobs: BTreeMap::new(),
         job_ended: Arc::default(),
     };
-    Ok(Driver {
-        reconciler: Reconciler::new(store)
-            .after_run(run)
-            .with_log(intents)
-            .with_presence(presence),
-        copies: None,
-        probe_times,
-    })
+    Ok(shell::driver(postgres, intents))
 }
 
-impl Postgres {
-    /// Changes the memory at the present time, saves its notes, and lets the tasks follow it.
-    fn remember<T>(&mut self, change: impl FnOnce(&mut Memory, Moment) -> T) -> T {
-        let now = u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX);
-        let result = change(&mut self.memory, Moment(now));
-        let (known, wishes) = (self.memory.known(), self.memory.wishes());
-        if *self.journal.notes() != known.notes {
-            self.journal.note(|saved| saved.clone_from(&known.notes));
-        }
+impl Tasks for Postgres {
+    type Memory = Memory;
+    type Host = Machine<Notes>;
+
+    fn shell(&mut self) -> &mut Shell<Memory> {
+        &mut self.shell
+    }
+
+    fn carry_out(&mut self, wishes: Wishes) {
+        let known = self.shell.memory().known();
         self.jobs.retain(|job, _| known.jobs.is_running(*job));
         self.exit
             .watch(known.notes.postmaster.as_ref(), wishes.is_exit_planned);
-        self.supervisor.keep_probing(wishes.probe);
+        self.shell.supervisor().keep_probing(wishes.probe);
         if self.primary_watch.as_ref().map(|watch| &watch.endpoint) != wishes.watch.as_ref() {
             self.primary_watch = wishes
                 .watch
                 .map(|primary| PrimaryWatch::start(self.connector.to(&primary)));
         }
-        result
     }
 }
 
-impl Store for Postgres {
-    type Facts = Reading;
-    type Step = Step;
-
+impl Database for Postgres {
     async fn read(&mut self, purpose: Purpose<'_>) -> Result<Reading, StoreError> {
         let answers = self.ask(purpose).await?;
         Ok(self.remember(|memory, now| memory.interpret(answers, now)))
     }
 
-    fn plan(reading: &Reading, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
-        plan::plan(reading, goal, attempt)
-    }
-
-    async fn run(
+    async fn take(
         &mut self,
         step: &Step,
         reading: &Reading,
+        (): (),
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
-        self.run_step(step, reading, access).await
+        self.run_step(step, reading.facts(), access).await
     }
 
     async fn fence(
         &mut self,
-        kind: FenceKind,
+        order: FenceOrder,
         access: &WriteAccess,
-    ) -> Result<FenceResult, StoreError> {
-        self.fence_server(kind, access).await
+    ) -> Result<Stopped, StoreError> {
+        self.fence_server(order, access).await
     }
 
-    fn run_number(&self, _: &Reading) -> u64 {
-        self.memory.notes().runs.number()
-    }
-
-    fn report(&mut self, reading: Reading) -> Observation {
-        let mut seen = self.remember(|memory, now| memory.report(&reading, now));
+    fn complete(&mut self, reading: &Reading, seen: &mut Observation) {
         // The leader would otherwise take the WAL of older sessions as a sign of life.
-        if seen.stalled > tenure_core::values::Millis(0) && self.writer.is_refused() {
-            seen.facts.unfit = Some(tenure_core::records::Unfit::Writes);
+        if seen.stalled > Millis(0) && self.writer.is_refused() {
+            seen.facts.unfit = Some(Unfit::Writes);
         }
-        let postmaster = self.memory.notes().postmaster.as_ref();
+        let postmaster = self.shell.memory().notes().postmaster.as_ref();
+        let process = postmaster.map(|postmaster| postmaster.pid);
+        let supervisor = self.shell.supervisor();
         if reading.facts().is_some() {
-            self.supervisor.position = seen.position.clone();
+            supervisor.position = seen.position.clone();
         }
-        self.supervisor
-            .saw(&seen, postmaster.map(|postmaster| postmaster.pid));
-        seen
+        supervisor.saw(seen, process);
     }
 
-    fn repairs(reading: &Reading, upkeep: Upkeep<'_>) -> Repairs<Step> {
-        plan::repairs(reading, upkeep)
-    }
-
-    async fn answers(&mut self, primary: &Endpoint) -> Result<Option<bool>, StoreError> {
+    async fn answers(&mut self, primary: &Endpoint) -> bool {
         let opened = self.connector.to(primary).open(Session::Other).await;
-        Ok(Some(opened.err().is_none_or(|why| why.is_answer())))
-    }
-
-    fn rebuild(&mut self, epoch: Epoch) -> Result<(), StoreError> {
-        self.remember(|memory, _| memory.rebuild(epoch));
-        Ok(())
+        opened.err().is_none_or(|why| why.is_answer())
     }
 
     async fn changed(&mut self) {
         self.job_ended.notified().await;
     }
 
-    async fn accept(&mut self, request: &mut StoreRequest) -> Result<(), StoreError> {
-        self.supervisor.accept(request).await?;
-        self.remember(|memory, _| memory.accept(request));
-        Ok(())
-    }
-
-    fn concluded(
-        &mut self,
-        request: &StoreRequest,
-        outcome: Result<Option<&Reading>, &StoreError>,
-    ) {
-        if outcome.is_ok() {
-            self.supervisor.fulfilled(request);
+    fn concluded(&mut self, _: &StoreRequest, error: Option<&StoreError>) {
+        if error.is_none() {
             self.upstream = None;
         }
-        let outcome = outcome.map(|reading| reading.and_then(Reading::facts));
-        self.remember(|memory, now| memory.concluded(request, outcome, now));
     }
 }

@@ -1,6 +1,7 @@
-//! All that the driver knows beyond the present reading. It is pure: `lib.rs` tells it what has
-//! happened and when, saves its [`Notes`], and lets the tasks do what it [wishes](Memory::wishes).
+//! All that the driver knows beyond the present reading. It is pure: the shell tells it what has
+//! happened and when, saves its [`Notes`], and lets the tasks do what it [wishes](Wishes).
 
+mod calls;
 mod lag;
 mod report;
 mod steps;
@@ -12,6 +13,7 @@ use tenure_agent::driver::health::ProbeStatus;
 use tenure_agent::driver::rejoin::SavedWrites;
 use tenure_agent::driver::release::FoundSettings;
 use tenure_agent::driver::runs::{LoadedData, ProcessChange, WriteKeeping};
+use tenure_agent::driver::shell::DriverMemory as _;
 use tenure_client::store::StoreError;
 use tenure_core::failover::store::{Aspect, Goal, Observation};
 use tenure_core::values::{Endpoint, Epoch, Millis, Moment, Position};
@@ -149,16 +151,12 @@ impl Memory {
         &self.known
     }
 
-    pub(crate) fn notes(&self) -> &Notes {
-        &self.known.notes
-    }
-
     /// The history at the latest reading of the present process.
     pub(crate) fn history(&self) -> Option<&History> {
         self.process.latest.as_ref().map(|own| &own.wal.history)
     }
 
-    pub(crate) fn wishes(&self) -> Wishes {
+    fn wishes(&self) -> Wishes {
         let (notes, process) = (self.notes(), &self.process);
         let serves =
             notes.role == Role::Primary && process.is_writable && !notes.runs.is_fence_due();

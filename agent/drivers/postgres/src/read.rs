@@ -6,6 +6,7 @@ use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::health::Wait;
 use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::process::pid::LocalProcess;
+use tenure_agent::driver::shell::{DriverMemory as _, Tasks as _};
 use tenure_client::store::{Purpose, StoreError};
 use tenure_core::failover::Presence;
 use tenure_core::values::Endpoint;
@@ -124,7 +125,7 @@ impl Postgres {
                         code: 0,
                         message: NOT_LOCAL.to_owned(),
                     })?;
-                self.supervisor.watch(LocalProcess::open(found.pid));
+                self.shell.supervisor().watch(LocalProcess::open(found.pid));
                 own.postmaster.insert(found).clone()
             }
         };
@@ -152,7 +153,7 @@ impl Postgres {
 
     pub(crate) async fn ask(&mut self, purpose: Purpose<'_>) -> Result<Answers, StoreError> {
         // This starts the watch for the exit.
-        self.supervisor.probe();
+        self.shell.supervisor().probe();
         // A job's end must not be paired with a reading from before it. It is noted at once,
         // because this call may be cancelled.
         let ended = self.ended_jobs();
@@ -172,30 +173,33 @@ impl Postgres {
                 return Ok(Answers::Other(state, primary.map(Box::new)));
             }
         };
-        self.supervisor.note_running();
+        self.shell.supervisor().note_running();
         let primary = match purpose {
             Purpose::Observation => self
                 .primary_watch
                 .as_mut()
                 .and_then(PrimaryWatch::news)
                 .map(Ok),
-            Purpose::Goal(goal, aspect) => match self.memory.primary_to_read(&own, goal, aspect) {
-                Some(primary) => {
-                    let read = self.read_own(Depth::WithRetention).await;
-                    (own, postmaster) = read
-                        .map_err(|why| why.about(&self.connector.endpoint, "reading its state"))?;
-                    Some(self.read_primary(primary).await)
+            Purpose::Goal(goal, aspect) => {
+                match self.shell.memory().primary_to_read(&own, goal, aspect) {
+                    Some(primary) => {
+                        let read = self.read_own(Depth::WithRetention).await;
+                        (own, postmaster) = read.map_err(|why| {
+                            why.about(&self.connector.endpoint, "reading its state")
+                        })?;
+                        Some(self.read_primary(primary).await)
+                    }
+                    None => None,
                 }
-                None => None,
-            },
+            }
         };
         self.explain_wait(&own);
         Ok(Answers::Running(Box::new(RunningAnswer {
             own,
             postmaster,
             primary,
-            probe: self.supervisor.probe().status(),
-            deposal_due: self.supervisor.deposer.due(),
+            probe: self.shell.supervisor().probe().status(),
+            deposal_due: self.shell.supervisor().deposer.due(),
         })))
     }
 
@@ -212,7 +216,7 @@ impl Postgres {
 
     /// A commit that waits for standbys is on the primary's disk, so the primary is not to blame.
     fn explain_wait(&mut self, own: &Snapshot) {
-        let probe = self.supervisor.probe();
+        let probe = self.shell.supervisor().probe();
         if let Some(pid) = probe
             .overdue()
             .filter(|pid| own.status.waiting_probes.contains(pid))
@@ -226,7 +230,8 @@ impl Postgres {
     }
 
     async fn without_answer(&mut self, error: Error) -> ServerState {
-        let (run, supervisor) = (self.memory.notes().runs.number(), &mut self.supervisor);
+        let run = self.shell.memory().run_number();
+        let supervisor = self.shell.supervisor();
         let error = match error {
             Error::NotOpen(_) if !self.exit.has_postmaster() => {
                 supervisor.note_running();

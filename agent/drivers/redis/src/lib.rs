@@ -63,18 +63,17 @@ use std::time::Duration;
 
 use tenure_agent::driver::net::host_and_port;
 use tenure_agent::driver::process::Supervisor;
+use tenure_agent::driver::shell::{self, Database, Machine, Shell, Tasks};
 use tenure_agent::driver::{
     Driver, DriverKind, InstanceAt, Journal, LongStep, ProxyBarriers, SettingsError,
 };
-use tenure_client::clock;
-use tenure_client::store::{
-    Attempt, FenceKind, FenceResult, Goal, Next, Observation, Purpose, Reconciler, Repairs, Store,
-    StoreError, StoreRequest, Upkeep, WriteAccess,
-};
-use tenure_core::values::{Endpoint, Epoch, Millis};
+use tenure_client::store::{FenceKind, Observation, Purpose, StoreError, WriteAccess};
+use tenure_core::values::{Endpoint, Millis};
 
+use commands::Change;
 use connection::Connector;
 use connection::connections::Connections;
+use facts::info::Replication;
 use facts::notes::{Fork, Notes};
 use facts::tail::{DataMatch, DataPair, SaveOutcome};
 use facts::{Found, PlanSettings};
@@ -107,10 +106,10 @@ const TIME_LIMIT: Duration = Duration::from_secs(60);
 struct Redis {
     instance: InstanceAt,
     settings: Settings,
-    memory: Memory,
-    journal: Journal<Notes>,
+    shell: Shell<Memory>,
     connections: Connections,
-    supervisor: Supervisor,
+    /// The commands with which the step that was just prepared must begin.
+    prepared: Change,
     probe: ProbeTarget,
     checks: Checks,
     saving: LongStep<Fork, SaveOutcome>,
@@ -121,17 +120,10 @@ struct Redis {
 fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsError> {
     let settings = Settings::parse(&instance, table)?;
     let (journal, intents) = Journal::open(&instance);
-    let redis = Redis::new(instance, settings, journal);
-    let run = redis.journal.notes().reported_run;
-    let presence = redis.supervisor.presence();
-    Ok(Driver {
-        probe_times: Some(redis.supervisor.probe_times()),
-        reconciler: Reconciler::new(redis)
-            .after_run(run)
-            .with_log(intents)
-            .with_presence(presence),
-        copies: None,
-    })
+    Ok(shell::driver(
+        Redis::new(instance, settings, journal),
+        intents,
+    ))
 }
 
 impl Redis {
@@ -154,7 +146,7 @@ impl Redis {
             &settings,
             probe.clone(),
         );
-        let mut supervisor = Supervisor::new(
+        let supervisor = Supervisor::new(
             &instance,
             settings.endpoint.clone(),
             settings.process.clone(),
@@ -162,7 +154,6 @@ impl Redis {
             connector.clone(),
             writer,
         );
-        supervisor.managed = memory.is_managed();
         Self {
             connections: Connections::new(connector, settings.answer_within),
             checks: Checks::default(),
@@ -171,49 +162,47 @@ impl Redis {
             relinking: LongStep::new(relink::TRY_EVERY, relink::TRY_EVERY),
             instance,
             settings,
-            memory,
-            journal,
-            supervisor,
+            shell: Shell::new(memory, journal, supervisor),
+            prepared: Change::default(),
             probe,
         }
     }
+}
 
-    /// Changes the memory, saves its notes, and carries out its effects. Every change goes through
-    /// here, and nothing can cancel it halfway.
-    fn update<T>(&mut self, change: impl FnOnce(&mut Memory) -> T) -> T {
-        let result = change(&mut self.memory);
-        if self.journal.notes() != self.memory.notes() {
-            self.journal
-                .note(|notes| notes.clone_from(self.memory.notes()));
-        }
-        for effect in self.memory.take_effects() {
+impl Tasks for Redis {
+    type Memory = Memory;
+    type Host = Machine<Notes>;
+
+    fn shell(&mut self) -> &mut Shell<Memory> {
+        &mut self.shell
+    }
+
+    fn carry_out(&mut self, effects: Vec<Effect>) {
+        let supervisor = self.shell.supervisor();
+        for effect in effects {
             match effect {
                 Effect::AimProbe { process, acks } => self.probe.aim(process, acks),
-                Effect::TurnProbe(epoch) => self.supervisor.probe().turn(epoch),
-                Effect::ResetProbe => self.supervisor.probe().reset(),
-                Effect::WatchProcess => self.supervisor.watch(self.checks.to_watch.take()),
+                Effect::TurnProbe(epoch) => supervisor.probe().turn(epoch),
+                Effect::ResetProbe => supervisor.probe().reset(),
+                Effect::WatchProcess => supervisor.watch(self.checks.to_watch.take()),
                 Effect::ForgetTail => {
                     self.saving.forget();
                     self.comparing.forget();
                 }
             }
         }
-        result
     }
 }
 
-impl Store for Redis {
-    type Facts = Found;
-    type Step = Step;
-
+impl Database for Redis {
     async fn read(&mut self, purpose: Purpose<'_>) -> Result<Found, StoreError> {
         let mut answers = match purpose {
             Purpose::Observation => {
-                let question = self.memory.observation_question();
+                let question = self.shell.memory().observation_question();
                 match self.query_for_observation(question).await {
                     Ok(answers) => answers,
                     Err(silence) => {
-                        return Ok(self.update(|memory| memory.interpret_silence(silence)));
+                        return Ok(self.remember(|memory, _| memory.interpret_silence(silence)));
                     }
                 }
             }
@@ -222,91 +211,77 @@ impl Store for Redis {
                     .await?
             }
         };
-        let now = clock::now();
-        self.complete(purpose, &mut answers, now).await;
-        let facts = self.update(|memory| memory.interpret(purpose, answers, now))?;
+        // At a later time, the memory would miss the answers to questions that have become due.
+        let asked_at = self.shell.now();
+        self.ask_further(purpose, &mut answers, asked_at).await;
+        let facts = self.remember(|memory, _| memory.interpret(purpose, answers, asked_at))?;
         Ok(Found::Running(Box::new(facts)))
     }
 
-    fn plan(found: &Found, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
-        plan::plan(found, goal, attempt)
-    }
-
-    async fn run(
+    async fn prepare(
         &mut self,
         step: &Step,
         found: &Found,
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
-        self.take(step, found, access).await
+        if let Some(facts) = found.running() {
+            self.prepared = self.prepare_elsewhere(step, facts, access).await?;
+        }
+        Ok(())
+    }
+
+    async fn take(
+        &mut self,
+        step: &Step,
+        found: &Found,
+        commands: Change,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        if *step == Step::Start {
+            self.shell.supervisor().start(access);
+        }
+        // Every other step is planned from an answer of Redis.
+        let Some(facts) = found.running() else {
+            return Ok(());
+        };
+        let change = std::mem::take(&mut self.prepared).and(commands);
+        self.perform(step, &change, facts, access).await
     }
 
     async fn fence(
         &mut self,
         kind: FenceKind,
         access: &WriteAccess,
-    ) -> Result<FenceResult, StoreError> {
-        self.fence_or_kill(kind, access).await.map(FenceResult::At)
-    }
-
-    fn run_number(&self, _: &Found) -> u64 {
-        self.memory.run_number()
+    ) -> Result<Option<Replication>, StoreError> {
+        self.fence_or_kill(kind, access).await
     }
 
     /// The supervisor adds what it knows of any store: a long command, and the agent's readiness.
-    fn report(&mut self, found: Found) -> Observation {
-        let facts = match found {
-            Found::Running(facts) => facts,
-            Found::Stopped(_, seen) | Found::Unanswered(seen) => {
-                self.supervisor.saw(&seen, None);
-                return *seen;
-            }
-        };
-        let mut seen = self.update(|memory| memory.report(&facts, clock::now()));
-        self.supervisor.position = seen.position.clone();
-        if let Some(busy) = self.supervisor.saw(&seen, self.checks.process) {
+    fn complete(&mut self, found: &Found, seen: &mut Observation) {
+        let supervisor = self.shell.supervisor();
+        if found.running().is_none() {
+            supervisor.saw(seen, None);
+            return;
+        }
+        supervisor.position = seen.position.clone();
+        if let Some(busy) = supervisor.saw(seen, self.checks.process) {
             // The probe's write has waited for the same command.
-            self.supervisor.probe().reset();
+            supervisor.probe().reset();
             seen.stalled = Millis(0);
             self.checks.was_busy = Some(busy);
         }
-        self.supervisor.readiness.report(&mut seen);
-        seen
-    }
-
-    fn repairs(found: &Found, _: Upkeep<'_>) -> Repairs<Step> {
-        plan::repairs(found)
+        supervisor.readiness.report(seen);
     }
 
     /// A process that was stopped still accepts connections, so only an answer counts. An error is
     /// an answer too. The answer of a restarted primary does not count: it takes no writes without
     /// its agent.
-    async fn answers(&mut self, primary: &Endpoint) -> Result<Option<bool>, StoreError> {
-        let run = self.memory.run_of(primary);
-        Ok(Some(self.connections.answers(primary, run).await))
-    }
-
-    fn rebuild(&mut self, epoch: Epoch) -> Result<(), StoreError> {
-        self.update(|memory| memory.rebuild(epoch));
-        Ok(())
+    async fn answers(&mut self, primary: &Endpoint) -> bool {
+        let run = self.shell.memory().run_of(primary);
+        self.connections.answers(primary, run).await
     }
 
     async fn changed(&mut self) {
         self.await_replicas().await;
-    }
-
-    async fn accept(&mut self, request: &mut StoreRequest) -> Result<(), StoreError> {
-        self.supervisor.accept(request).await?;
-        if let StoreRequest::Reach { goal, aspect } = request {
-            self.update(|memory| memory.accept(goal, *aspect));
-        }
-        Ok(())
-    }
-
-    fn concluded(&mut self, request: &StoreRequest, outcome: Result<Option<&Found>, &StoreError>) {
-        if let Ok(found) = outcome {
-            self.supervisor.fulfilled(request);
-            self.update(|memory| memory.fulfilled(request, found.and_then(Found::running)));
-        }
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! Nothing here reads a clock, a socket or a file, so the simulation runs this very code.
 //! `reading.rs` says what to ask, and turns the answers into facts. `steps.rs` gives the commands
-//! of each step, and `report.rs` the observation. After each call, the caller saves the
-//! [notes](Memory::notes) and carries out the [effects](Memory::take_effects).
+//! of each step, and `report.rs` the observation. `calls.rs` has the calls of the shell.
 
+mod calls;
 mod disk;
 mod reading;
 pub(crate) mod report;
@@ -19,11 +19,11 @@ use std::time::Duration;
 use tenure_agent::driver::former_primary::OldClients;
 use tenure_agent::driver::net::host_and_port;
 use tenure_core::failover::store::{Aspect, FenceKind, Goal, Observation, StoreRequest};
-use tenure_core::values::{Endpoint, Epoch, Millis, Moment, Position};
+use tenure_core::values::{Endpoint, Epoch, Millis, Moment};
 
-use crate::facts::info::{Process, Replication};
+use crate::facts::info::Process;
 use crate::facts::members::Members;
-use crate::facts::notes::{Notes, Rebuild};
+use crate::facts::notes::Notes;
 use crate::facts::received::Received;
 use crate::facts::{Facts, Pause, Paused, PlanSettings};
 use disk::DiskWatch;
@@ -126,25 +126,6 @@ impl Memory {
         }
     }
 
-    /// What the journal must have.
-    pub(crate) fn notes(&self) -> &Notes {
-        &self.notes
-    }
-
-    /// The effects since the previous call, in their order.
-    pub(crate) fn take_effects(&mut self) -> Vec<Effect> {
-        std::mem::take(&mut self.effects)
-    }
-
-    pub(crate) fn is_managed(&self) -> bool {
-        self.is_managed
-    }
-
-    /// The core's number for the data that were seen last; 0 if there were none.
-    pub(crate) fn run_number(&self) -> u64 {
-        self.notes.runs.number()
-    }
-
     /// The run id that the primary at this endpoint had when the instance was attached to it.
     pub(crate) fn run_of(&self, primary: &Endpoint) -> Option<&str> {
         let followed = self.notes.followed.as_ref()?;
@@ -164,7 +145,7 @@ impl Memory {
     }
 
     /// Hears that the pursuit of a goal begins. This may be repeated.
-    pub(crate) fn accept(&mut self, goal: &Goal, aspect: Aspect) {
+    fn note_goal(&mut self, goal: &Goal, aspect: Aspect) {
         self.is_managed |= aspect != Aspect::Position;
         match (goal, aspect) {
             (Goal::Primary(goal), Aspect::Members) => {
@@ -179,7 +160,7 @@ impl Memory {
     }
 
     /// Hears that a request was fulfilled. A goal comes with the facts that proved it.
-    pub(crate) fn fulfilled(&mut self, request: &StoreRequest, facts: Option<&Facts>) {
+    fn fulfilled(&mut self, request: &StoreRequest, facts: Option<&Facts>) {
         let (StoreRequest::Reach { goal, aspect }, Some(facts)) = (request, facts) else {
             return;
         };
@@ -205,12 +186,6 @@ impl Memory {
         }
     }
 
-    /// Hears that an operator has given up the data in favour of this epoch's primary.
-    pub(crate) fn rebuild(&mut self, epoch: Epoch) {
-        self.give_up_data();
-        self.notes.rebuild = Some(Rebuild::Ordered(epoch));
-    }
-
     /// Notes that a full resync is replacing the data.
     fn give_up_data(&mut self) {
         self.received.forget();
@@ -219,17 +194,8 @@ impl Memory {
         self.disk.note_other_data();
     }
 
-    /// Hears that the leader's fence is about to be sent.
-    pub(crate) fn begin_fence(&mut self) {
-        self.is_managed = true;
-        self.members = None;
-        self.paused = None;
-        self.stop_serving();
-        self.effects.push(Effect::TurnProbe(None));
-    }
-
     /// Hears that Redis has confirmed a fence.
-    pub(crate) fn finish_fence(&mut self, kind: FenceKind, now: Moment) {
+    fn finish_fence(&mut self, kind: FenceKind, now: Moment) {
         self.paused = (kind == FenceKind::Switchover).then_some((Pause::SwitchoverFence, now));
         self.notes.runs.settle_fence();
         // Clients may have written since the tail was saved. The fence also cuts a running save
@@ -237,13 +203,8 @@ impl Memory {
         self.effects.push(Effect::ForgetTail);
     }
 
-    /// The position in Redis's answer to a fence.
-    pub(crate) fn position_at_fence(&self, own: &Replication) -> Position {
-        own.position(self.notes.as_primary().is_some())
-    }
-
     /// Says what the facts of an observation mean, and lets the test writes follow the role.
-    pub(crate) fn report(&mut self, facts: &Facts, now: Moment) -> Observation {
+    fn report_running(&mut self, facts: &Facts, now: Moment) -> Observation {
         // The probe writes real data, so it writes only to an instance that the agent manages.
         let epoch = facts
             .notes
@@ -255,7 +216,7 @@ impl Memory {
         if self.is_quiet(now) {
             self.effects.push(Effect::ResetProbe);
         }
-        self.notes.reported_run = self.run_number();
+        self.notes.reported_run = self.notes.runs.number();
         report::observation(self, facts, now)
     }
 }

@@ -577,6 +577,16 @@ pub(crate) enum Reading {
     Copying(String),
 }
 
+impl Reading {
+    /// The facts, if the instance has answered.
+    pub(crate) fn running(&self) -> Option<&Facts> {
+        match self {
+            Self::Running(facts) => Some(facts),
+            Self::Stopped(..) | Self::Unanswered(_) | Self::Copying(_) => None,
+        }
+    }
+}
+
 /// What the agent knows of an instance that does not run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Stopped {

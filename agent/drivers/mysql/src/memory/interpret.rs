@@ -65,7 +65,7 @@ impl Memory {
 
     /// Takes in what has proven a fence: the server's status, or None if no process runs. Returns
     /// the position.
-    pub(crate) fn fenced(&mut self, own: Option<Status>, now: Moment) -> Position {
+    pub(super) fn fenced(&mut self, own: Option<Status>, now: Moment) -> Position {
         // The test writes go on until here, because they show whether the instance is stuck.
         self.effects.push(Effect::TestWrites(None));
         let Some(own) = own else {
@@ -83,6 +83,7 @@ impl Memory {
             copy_files,
             ..
         } = answers;
+        self.dialect = Some(own.dialect);
         self.compare_with_primary(&own, answers.primary_gtids);
         if let Some(process) = new_process {
             self.note_process(&own, &process);

@@ -26,7 +26,7 @@ const SEMI_SYNC_IN_FILE: &str = "the configuration file sets rpl_semi_sync_slave
 
 impl Memory {
     /// Says what the facts of an observation mean, and notes that the leader hears it.
-    pub(crate) fn report(&mut self, reading: &Reading, now: Moment) -> Observation {
+    pub(super) fn observation(&mut self, reading: &Reading, now: Moment) -> Observation {
         self.effects.push(Effect::OpenCopyPort);
         let mut seen = match reading {
             Reading::Running(facts) => self.of_running(facts, now),

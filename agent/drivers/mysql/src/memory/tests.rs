@@ -96,7 +96,7 @@ fn periodic_checks_wait_for_a_new_role_but_not_for_a_repeated_request() {
     let (mut memory, _) = replica("0-1-9");
     let mut checks_at = |ms| {
         let now = Moment(0).after(Millis(ms));
-        memory.accept(&Goal::Idle, Aspect::Role, now);
+        memory.note_goal(&Goal::Idle, Aspect::Role, now);
         let (_, asked) = observe(&mut memory, "0-1-9", LongStepState::Idle, now);
         let is_periodic = |question: &&Question| {
             matches!(

@@ -1,25 +1,21 @@
-//! The shell around the driver's real [`Memory`]: its tasks, and the order in which it is called.
+//! Stands in for the driver's tasks, and for what its supervisor and its probe add to a report.
 
 use std::path::PathBuf;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use tenure_agent::driver::InstanceAt;
-use tenure_agent::driver::former_primary::Deposal;
-use tenure_core::failover::store::{
-    Aspect, Goal, Observation, Observed, RequestError, StoreRequest,
-};
+use tenure_agent::driver::shell::{self, DriverMemory as _, Shell};
+use tenure_core::failover::store::{Aspect, Goal, Observation, Observed};
 use tenure_core::records::Health;
-use tenure_core::values::{Endpoint, Moment, Position};
+use tenure_core::values::{Endpoint, Epoch, Moment, Position};
+use tenure_simulated_drivers::{ModelledDatabase as _, SimulatedHost};
 use tenure_world::store::Process;
 use tenure_world::world::World;
-use tenure_world::world::model::refused;
 
 use super::Sql;
 use super::rejoin::CopyTask;
-use super::steps::Deposing;
 use crate::answers::{Answers, ServerAnswers};
-use crate::facts::{Notes, Reading, Tail, TailKey};
+use crate::facts::{Facts, Notes, Tail, TailKey};
 use crate::memory::{Effect, Memory, Task};
 use crate::settings::Settings;
 
@@ -27,12 +23,10 @@ use crate::settings::Settings;
 #[derive(Debug, Clone)]
 pub(super) struct Driver {
     settings: Arc<Settings>,
-    pub(super) memory: Memory,
+    pub(super) shell: Shell<Memory, SimulatedHost>,
     /// The session of the agent at the latest tick.
     pub(super) session: u64,
     pub(super) tasks: Tasks,
-    /// The latest observation's reading with its time, unless a step has followed.
-    pub(super) reading: Option<(Moment, Rc<Reading>)>,
     /// What the supervisor of the process repeats while the server does not answer.
     shown: Option<(Observed, Position)>,
 }
@@ -42,24 +36,21 @@ pub(super) struct Driver {
 pub(super) struct Tasks {
     pub(super) tail: Option<(TailKey, Tail)>,
     pub(super) copy: Option<CopyTask>,
-    pub(super) deposing: Option<Deposing>,
+    /// The epoch in which the target of the deposal was replaced.
+    pub(super) deposes_in: Epoch,
     /// The primary whose tables are listed, and when.
     pub(super) listing: Option<(Endpoint, Moment)>,
     /// The primary whose GTID sets are read.
     pub(super) asked_for_gtids: Option<Endpoint>,
 }
 
-impl Tasks {
-    /// Ends a deposal as the supervisor of the process does.
-    pub(super) fn hear(&mut self, request: impl FnOnce() -> StoreRequest) {
-        self.deposing
-            .take_if(|_| Deposal::is_ended_by_request(&request()));
-    }
-
-    fn saw(&mut self, seen: &Observation) {
-        self.deposing
-            .take_if(|deposing| deposing.deposal.is_ended_by_observation(seen));
-    }
+fn shell(
+    settings: &Arc<Settings>,
+    endpoint: &Endpoint,
+    notes: Notes,
+) -> Shell<Memory, SimulatedHost> {
+    let memory = Memory::new(Arc::clone(settings), endpoint, notes);
+    Shell::on(SimulatedHost::default(), memory)
 }
 
 impl Driver {
@@ -72,29 +63,37 @@ impl Driver {
         let table = "password = 'secret'\nstart = ['start']".parse().unwrap();
         let settings = Arc::new(Settings::parse(&instance, table).unwrap());
         Self {
-            memory: Memory::new(Arc::clone(&settings), endpoint, Notes::default()),
+            shell: shell(&settings, endpoint, Notes::default()),
             settings,
             session: 0,
             tasks: Tasks::default(),
-            reading: None,
             shown: None,
         }
     }
 
-    /// Forgets all that is not in the journal.
-    pub(super) fn restart(&mut self) {
-        let notes = self.memory.notes().clone();
-        self.memory = Memory::new(Arc::clone(&self.settings), &self.settings.endpoint, notes);
+    pub(super) fn restart(&mut self, notes: Notes) {
+        self.shell = shell(&self.settings, &self.settings.endpoint, notes);
         self.tasks = Tasks::default();
-        self.reading = None;
         self.shown = None;
     }
 
-    /// Changes the memory, and carries out its effects.
-    pub(super) fn remember<T>(&mut self, now: Moment, change: impl FnOnce(&mut Memory) -> T) -> T {
-        let result = change(&mut self.memory);
-        let tasks = &mut self.tasks;
-        for effect in self.memory.take_effects() {
+    pub(super) fn end_tasks(&mut self) {
+        self.tasks = Tasks::default();
+        self.shell.host_mut().deposal = None;
+    }
+}
+
+impl shell::Tasks for Driver {
+    type Memory = Memory;
+    type Host = SimulatedHost;
+
+    fn shell(&mut self) -> &mut Shell<Memory, SimulatedHost> {
+        &mut self.shell
+    }
+
+    fn carry_out(&mut self, effects: Vec<Effect>) {
+        let (tasks, now) = (&mut self.tasks, self.shell.now());
+        for effect in effects {
             match effect {
                 Effect::ReadPrimaryGtids(primary) => tasks.asked_for_gtids = Some(primary),
                 Effect::ListTables { primary, pause } => {
@@ -116,52 +115,20 @@ impl Driver {
                 | Effect::Warn(_) => {}
             }
         }
-        result
     }
 }
 
 impl Sql {
-    /// Runs the real reading on these first answers.
-    fn inquire(
-        &mut self,
-        world: &World,
-        node: u64,
-        answers: Answers<'_>,
-    ) -> Result<Rc<Reading>, RequestError> {
-        let now = world.now;
-        let driver = self.driver(node);
-        let mut inquiry = driver.remember(now, |memory| memory.interpret(answers, now));
-        while let Some((question, facts)) = inquiry.next_question() {
-            let answer = self.answer(world, node, question, facts);
-            let driver = self.driver(node);
-            let heard = driver.remember(now, |memory| inquiry.hear(memory, answer, now));
-            heard.map_err(|error| refused(&error.to_string()))?;
-        }
-        Ok(Rc::new(inquiry.into_reading()))
-    }
-
-    pub(super) fn read_for(
+    /// Adds the world's faults to the facts for a goal, and notes what a promotion promises.
+    pub(super) fn complete_facts(
         &mut self,
         world: &World,
         node: u64,
         goal: &Goal,
         aspect: Aspect,
-    ) -> Result<Rc<Reading>, RequestError> {
-        let now = world.now;
-        let driver = self.driver(node);
-        driver.reading = None;
-        driver.tasks.hear(|| StoreRequest::Reach {
-            goal: goal.clone(),
-            aspect,
-        });
-        driver.remember(now, |memory| memory.accept(goal, aspect, now));
-        let answers = self.query_for_goal(world, node, goal, aspect)?;
-        let mut reading = self.inquire(world, node, answers)?;
-        let hides_position = self.hides_position(world, node);
-        let Reading::Running(facts) = Rc::make_mut(&mut reading) else {
-            return Ok(reading);
-        };
-        if hides_position {
+        facts: &mut Facts,
+    ) {
+        if self.hides_position(world, self.at(node)) {
             facts.notes.lacks_for_good = Some(String::new());
         }
         if let (Goal::Primary(goal), Aspect::Role) = (goal, aspect) {
@@ -170,88 +137,55 @@ impl Sql {
                 instance.promised_acks = goal.acks.replicas();
             }
         }
-        Ok(reading)
     }
 
-    /// Whether the world has taken the store's position away. It gives no cause that a server could
-    /// show, so the model lays this over the driver's result.
-    pub(super) fn hides_position(&self, world: &World, node: u64) -> bool {
-        let store = self.store(world, node);
-        store.is_mute || world.now < store.loads_until
-    }
-
-    /// The reading of an observation, at a server that answers. As in the real loop, the repairs
-    /// and the report share one unless a step comes between them.
-    pub(super) fn read_observation(&mut self, world: &World, node: u64) -> Rc<Reading> {
-        let latest = self.driver(node).reading.take();
-        if let Some((_, reading)) = latest.filter(|(at, _)| *at == world.now) {
-            return reading;
+    /// Adds the world's faults and its test writes to the report of a server that answers.
+    pub(super) fn complete_report(&mut self, world: &mut World, node: u64, seen: &mut Observation) {
+        let (at, now) = (self.at(node), world.now);
+        if self.hides_position(world, at) {
+            seen.position = Position::Unknown;
         }
-        let answers = self.query_for_observation(world, node);
-        let reading = self.inquire(world, node, answers);
-        reading.expect("an observation turns each error into a remark")
-    }
-
-    /// The real report. The world stands in for the supervisor of the process and for the probe.
-    pub(super) fn observation(&mut self, world: &mut World, node: u64) -> Observation {
-        let now = world.now;
-        let store = world.store_at(self.at(node));
+        let store = world.store_at(at);
         let of_world = store.observe(now);
-        if store.process != Process::Running || store.unseen.is_some() {
-            return self.unanswered(now, node, of_world);
-        }
-        let is_broken = store.is_broken && !store.is_open();
-        let is_loading = now < store.loads_until;
-        let reading = self.read_observation(world, node);
-        let mut seen = self
-            .driver(node)
-            .remember(now, |memory| memory.report(&reading, now));
         (seen.stalled, seen.writes) = (of_world.stalled, of_world.writes);
         // A real disk keeps what a server with these settings has committed. The world's may not.
         seen.continues = seen
             .continues
             .filter(|run| of_world.continues == Some(*run));
-        if self.hides_position(world, node) {
-            seen.position = Position::Unknown;
-        }
-        if is_broken {
+        if store.is_broken && !store.is_open() {
             seen.health = Health::Failing;
             if let Observed::Following { linked } = &mut seen.role {
                 *linked = false;
             }
-        } else if is_loading && seen.health != Health::Failing {
+        } else if now < store.loads_until && seen.health != Health::Failing {
             seen.health = Health::Starting;
         }
-        let store = world.store_at(self.at(node));
         store.facts.acks_max = seen.facts.acks_max;
         store.hides_position = seen.position == Position::Unknown;
         // The world drops the requests of a dead agent for a run that was not reported.
         store.run = seen.run;
-        self.driver(node).tasks.saw(&seen);
         self.driver(node).shown = Some((seen.role, seen.position.clone()));
-        seen
     }
 
-    fn unanswered(&mut self, now: Moment, node: u64, mut seen: Observation) -> Observation {
+    /// What the supervisor says of a server that does not answer. None if it answers.
+    pub(super) fn silence(&mut self, world: &mut World, node: u64) -> Option<Answers<'static>> {
+        let now = world.now;
+        let store = world.store_at(self.at(node));
+        let mut seen = store.observe(now);
+        if store.process == Process::Running && store.unseen.is_none() {
+            return None;
+        }
         let copier = self.copier(now, node);
         let driver = self.driver(node);
         let nothing = (Observed::Nothing, Position::Unknown);
         let (role, position) = driver.shown.clone().unwrap_or(nothing);
         if seen.is_unseen() {
-            seen = Observation::unseen(
-                driver.memory.notes().runs.number(),
-                role,
-                position,
-                seen.note,
-            );
+            let run = driver.shell.memory().run_number();
+            seen = Observation::unseen(run, role, position, seen.note);
         } else {
             seen.position = position;
         }
-        driver.tasks.saw(&seen);
         let server = ServerAnswers::Unanswered(Box::new(seen));
-        driver.remember(now, |memory| {
-            let inquiry = memory.interpret(Answers { copier, server }, now);
-            memory.report(&inquiry.into_reading(), now)
-        })
+        Some(Answers { copier, server })
     }
 }

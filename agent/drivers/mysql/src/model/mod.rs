@@ -6,7 +6,7 @@
 //! | `transactions.rs`, `server.rs` | what a server stores |
 //! | `replication.rs` | what the servers do by themselves |
 //! | `read.rs` | what the servers answer |
-//! | `agent.rs` | the driver's tasks, and the calls of its memory |
+//! | `agent.rs` | the stand-ins for the driver's tasks and its supervisor |
 //! | `steps.rs`, `rejoin.rs` | what each step does, and the checks that it destroys nothing unsaved |
 //! | `simulation.rs`, `conformance/` | the tests: random faults, and the comparison with real servers |
 //!
@@ -40,23 +40,25 @@ mod steps;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 
-use tenure_core::failover::store::{
-    Aspect, Attempt, FenceKind, Goal, Next, Observation, Repairs, RequestError, StoreRequest,
-    Upkeep,
-};
+use tenure_agent::driver::shell::Tasks as _;
+use tenure_client::store::{Purpose, StoreError};
+use tenure_core::failover::store::{FenceKind, Observation, RequestError, StoreRequest};
 use tenure_core::records::Policy;
-use tenure_core::values::{Endpoint, Epoch, Millis, Moment, Position};
+use tenure_core::values::{Endpoint, Millis, Moment};
+use tenure_simulated_drivers::{ModelledDatabase, STEP_TIME};
 use tenure_world::Dice;
 use tenure_world::store::Store;
 use tenure_world::world::World;
-use tenure_world::world::model::{At, Model};
+use tenure_world::world::model::{At, refused};
 
-use crate::facts::Reading;
+use crate::answers::Answers;
 use crate::facts::accounts::replica_user;
 use crate::facts::dialect::Dialect;
-use crate::plan::{self, Step};
+use crate::facts::status::Status;
+use crate::facts::{Notes, Reading};
+use crate::memory::Memory;
+use crate::plan::Step;
 use agent::Driver;
 use server::Server;
 use transactions::Transactions;
@@ -70,8 +72,6 @@ struct Sql {
     instances: BTreeMap<u64, Instance>,
     /// The number in the next `server_uuid`.
     next_author: u32,
-    /// When the world has called the model last.
-    now: Moment,
 }
 
 #[derive(Clone)]
@@ -121,7 +121,6 @@ impl Sql {
             transactions,
             instances,
             next_author: 100,
-            now: world.now,
         }
     }
 
@@ -151,13 +150,29 @@ impl Sql {
     fn driver(&mut self, node: u64) -> &mut Driver {
         &mut self.instance(node).driver
     }
+
+    /// Gives the memory these first answers, and those to its further questions.
+    fn inquire(
+        &mut self,
+        world: &World,
+        node: u64,
+        answers: Answers<'_>,
+    ) -> Result<Reading, RequestError> {
+        let driver = self.driver(node);
+        let mut inquiry = driver.remember(|memory, now| memory.interpret(answers, now));
+        while let Some((question, facts)) = inquiry.next_question() {
+            let answer = self.answer(world, node, question, facts);
+            let driver = self.driver(node);
+            let heard = driver.remember(|memory, now| inquiry.hear(memory, answer, now));
+            heard.map_err(|error| refused(&error.to_string()))?;
+        }
+        Ok(inquiry.into_reading())
+    }
 }
 
-impl Model for Sql {
-    type Facts = Rc<Reading>;
-    type Step = Step;
-
-    const STEP_TIME: Millis = Millis(1);
+impl ModelledDatabase for Sql {
+    type Memory = Memory;
+    type Driver = Driver;
 
     fn new(world: &World, service: usize) -> Self {
         let mut dice = Dice::new(world.seed ^ 0x0005_91d1_a1ec);
@@ -176,45 +191,87 @@ impl Model for Sql {
         })
     }
 
+    fn driver_on(&mut self, node: u64) -> Option<&mut Driver> {
+        Some(&mut self.instances.get_mut(&node)?.driver)
+    }
+
+    fn restart_driver(&mut self, at: At, notes: Notes) {
+        self.driver(at.node).restart(notes);
+    }
+
+    fn catch_up(&mut self, world: &mut World, _: At) {
+        self.follow_world(world);
+    }
+
+    fn tick(&mut self, world: &mut World) {
+        self.follow_world(world);
+        self.let_servers_work(world);
+    }
+
     fn read(
         &mut self,
         world: &mut World,
         at: At,
-        goal: &Goal,
-        aspect: Aspect,
-    ) -> Result<Rc<Reading>, RequestError> {
-        self.catch_up(world);
-        self.read_for(world, at.node, goal, aspect)
+        purpose: Purpose<'_>,
+    ) -> Result<Reading, RequestError> {
+        let node = at.node;
+        let Purpose::Goal(goal, aspect) = purpose else {
+            let answers = match self.silence(world, node) {
+                Some(silence) => silence,
+                None => self.query_for_observation(world, node),
+            };
+            return self.inquire(world, node, answers);
+        };
+        let answers = self.query_for_goal(world, node, goal, aspect)?;
+        let mut reading = self.inquire(world, node, answers)?;
+        if let Reading::Running(facts) = &mut reading {
+            self.complete_facts(world, node, goal, aspect, facts);
+        }
+        Ok(reading)
     }
 
-    fn plan(reading: &Rc<Reading>, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
-        plan::plan(reading, goal, attempt)
-    }
-
-    fn run(
+    fn take(
         &mut self,
         world: &mut World,
         at: At,
         step: &Step,
-        reading: &Rc<Reading>,
+        reading: &Reading,
+        (): (),
     ) -> Result<(), RequestError> {
-        let Reading::Running(facts) = &**reading else {
-            unreachable!("the world asks only for the steps of a running server");
-        };
-        self.catch_up(world);
+        let facts = reading.running();
+        let facts = facts.expect("the world asks only for the steps of a running server");
+        self.obey(world, at.node, step, facts)
+    }
+
+    /// A full fence ends the connections of the replicas. It locks no account, so they connect
+    /// again.
+    fn fence(&mut self, world: &mut World, at: At, kind: FenceKind) -> Option<Status> {
         let now = world.now;
-        let driver = self.driver(at.node);
-        driver.reading = None;
-        driver.remember(now, |memory| memory.before_step(step, Some(facts), now));
-        self.take(world, at.node, step, facts)?;
-        let driver = self.driver(at.node);
-        driver.remember(now, |memory| memory.after_step(step, facts, now));
-        Ok(())
+        world.fence_store(at, kind);
+        world.store_at(at).pause(now, None);
+        (!self.has_restarted_unseen(at.node)).then(|| self.status(world, at.node))
+    }
+
+    fn complete(&mut self, world: &mut World, at: At, reading: &Reading, seen: &mut Observation) {
+        if reading.running().is_some() {
+            self.complete_report(world, at.node, seen);
+        }
+    }
+
+    fn concluded(&mut self, _: &World, at: At, request: &StoreRequest, error: Option<&StoreError>) {
+        if let (Some(goal), None) = (request.promotion(), error) {
+            self.instance(at.node).promised_acks = goal.acks.replicas();
+        }
+    }
+
+    fn hides_position(&self, world: &World, at: At) -> bool {
+        let store = self.store(world, at.node);
+        store.is_mute || world.now < store.loads_until
     }
 
     fn time_of(&self, world: &World, at: At, step: &Step) -> Millis {
         let Step::AwaitApplied(within, _) = step else {
-            return Self::STEP_TIME;
+            return STEP_TIME;
         };
         let needed = self.server(at.node).busy_for(world.now);
         needed.plus(replication::TICK).min(Millis::from(*within))
@@ -229,54 +286,5 @@ impl Model for Sql {
                 | Step::Copy(..)
                 | Step::SwapData(_)
         )
-    }
-
-    fn rebuild(&mut self, world: &mut World, at: At, epoch: Epoch) -> Result<(), RequestError> {
-        let dialect = Some(self.dialect());
-        let driver = self.driver(at.node);
-        let noted = driver.remember(world.now, |memory| memory.rebuild(epoch, dialect));
-        noted.map_err(|error| RequestError::from(&error))
-    }
-
-    fn tick(&mut self, world: &mut World) {
-        self.catch_up(world);
-        self.let_servers_work(world);
-    }
-
-    fn fence(&mut self, world: &mut World, at: At, kind: FenceKind) -> Position {
-        self.catch_up(world);
-        self.fence_server(world, at.node, kind)
-    }
-
-    fn read_for_repairs(&mut self, world: &mut World, at: At) -> Option<Rc<Reading>> {
-        self.catch_up(world);
-        let reading = self.read_observation(world, at.node);
-        self.driver(at.node).reading = Some((world.now, Rc::clone(&reading)));
-        Some(reading)
-    }
-
-    fn repairs(reading: &Rc<Reading>, upkeep: Upkeep<'_>) -> Repairs<Step> {
-        plan::repairs(reading, upkeep)
-    }
-
-    fn observe(&mut self, world: &mut World, at: At) -> Observation {
-        self.catch_up(world);
-        self.observation(world, at.node)
-    }
-
-    fn fulfilled(&mut self, at: At, request: &StoreRequest, _: Option<&Rc<Reading>>) {
-        let now = self.now;
-        let instance = self.instance(at.node);
-        if let Some(goal) = request.promotion() {
-            instance.promised_acks = goal.acks.replicas();
-        }
-        let driver = &mut instance.driver;
-        driver.remember(now, |memory| memory.concluded(request, None, now));
-    }
-
-    fn agent_started(&mut self, at: At) {
-        if let Some(instance) = self.instances.get_mut(&at.node) {
-            instance.driver.restart();
-        }
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::health::ProbeStatus;
 use tenure_agent::driver::members::{LinkClaim, ReplicaLink, ReplicaLinks};
+use tenure_agent::driver::shell::DriverMemory as _;
 use tenure_client::store::StoreError;
 use tenure_core::failover::store::{Aspect, Goal, RequestError};
 use tenure_core::values::Endpoint;
@@ -56,7 +57,7 @@ impl Sql {
         goal: &'a Goal,
         aspect: Aspect,
     ) -> Result<Answers<'a>, RequestError> {
-        let memory = &self.instances[&node].driver.memory;
+        let memory = self.instances[&node].driver.shell.memory();
         let copier = self.copier(world.now, node);
         if memory.awaits_copy(goal, aspect)
             && let LongStepState::Running { .. } | LongStepState::Done { .. } = copier
@@ -114,9 +115,7 @@ impl Sql {
             Question::Listing => Answer::Listing(self.listing(world, node)),
             Question::ConnectionUse => Answer::ConnectionUse(None),
             Question::Unfenced => {
-                let deposal = tasks.deposing.as_ref().map(|deposing| &deposing.deposal);
-                let due = deposal.filter(|deposal| deposal.is_retry_due(world.now));
-                Answer::Unfenced(due.map(|deposal| deposal.former().clone()))
+                Answer::Unfenced(self.instances[&node].driver.shell.host().deposal_due())
             }
             Question::BlockedCopy => Answer::BlockedCopy(false),
             Question::Members(_) => Answer::Members(Vec::new()),
@@ -152,14 +151,20 @@ impl Sql {
     /// The name of the server's process, unless the notes have it.
     fn new_process(&self, node: u64) -> Option<String> {
         let name = format!("n{node} {}", self.server(node).restarts);
-        let known = self.instances[&node].driver.memory.notes().runs.process();
+        let known = self.instances[&node]
+            .driver
+            .shell
+            .memory()
+            .notes()
+            .runs
+            .process();
         (known != Some(name.as_str())).then_some(name)
     }
 
     /// Whether the server has restarted since the agent observed it last. The connection for steps
     /// then refuses to go on.
     pub(super) fn has_restarted_unseen(&self, node: u64) -> bool {
-        let notes = self.instances[&node].driver.memory.notes();
+        let notes = self.instances[&node].driver.shell.memory().notes();
         notes.runs.process().is_some() && self.new_process(node).is_some()
     }
 

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::rejoin::RejoinPermit;
+use tenure_agent::driver::shell::Tasks as _;
 use tenure_core::failover::store::RequestError;
 use tenure_core::values::{Endpoint, Millis, Moment};
 use tenure_world::store::{Process, common};
@@ -21,7 +22,6 @@ use crate::facts::comparison::Comparison;
 use crate::facts::dialect::Dialect;
 use crate::facts::gtid::{BinlogState, Gtids};
 use crate::facts::{Aside, Facts, Tail, TailKey};
-use crate::memory::Memory;
 
 /// The pause after a failed copy.
 const COPY_AGAIN_AFTER: Millis = Millis(10_000);
@@ -181,7 +181,7 @@ impl Sql {
         if !store.linked && !store.is_open() {
             store.restart(usize::MAX);
             world.count("rebuilt by an operator");
-            self.catch_up(world);
+            self.follow_world(world);
         }
     }
 
@@ -237,7 +237,7 @@ impl Sql {
     ) {
         let dialect = self.dialect();
         let driver = self.driver(node);
-        driver.remember(world.now, |memory| memory.note_rejoin(permit));
+        driver.remember(|memory, _| memory.note_rejoin(permit));
         self.discard_relay_log(world, node, facts);
         let all = &self.transactions;
         let log = &mut world.store_at(self.at(node)).log;
@@ -265,7 +265,7 @@ impl Sql {
     /// Deletes the binary logs and the settings of replication. `state` are the GTIDs of the data.
     pub(super) fn set_gtids(&mut self, world: &mut World, node: u64, facts: &Facts, state: &str) {
         let driver = self.driver(node);
-        driver.remember(world.now, |memory| memory.begin_reset(&facts.own));
+        driver.remember(|memory, _| memory.begin_reset(&facts.own));
         self.stop_serving(world, node);
         let state = GtidState::read(self.dialect(), state);
         let log = &self.store(world, node).log;
@@ -316,7 +316,7 @@ impl Sql {
         let note = facts.copy_note(&theirs.status, Aside::Old);
         let instance = self.instance(node);
         instance.server.has_backup_beside = keeps_old_data;
-        instance.driver.remember(now, |memory| {
+        instance.driver.remember(|memory, now| {
             memory.prepare_copy(note, permit, None);
             memory.copy_began(facts, primary, now);
         });
@@ -395,8 +395,8 @@ impl Sql {
             world.broken(&format!("n{node} swaps its data without a backup"));
         };
         let driver = self.driver(node);
-        driver.remember(world.now, Memory::prepare_swap);
-        driver.remember(world.now, Memory::swap_began);
+        driver.remember(|memory, _| memory.prepare_swap());
+        driver.remember(|memory, _| memory.swap_began());
         self.restart_with(world, node, backup);
     }
 
@@ -414,6 +414,6 @@ impl Sql {
         instance.server.begin_binlog(&store.log, gtids);
         instance.server.lacks_gtids = !is_clone;
         instance.server.has_backup_beside = false;
-        self.catch_up(world);
+        self.follow_world(world);
     }
 }

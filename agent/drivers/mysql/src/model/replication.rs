@@ -17,9 +17,8 @@ const DIVERGED: &str = "the replica has GTIDs that are not in the primary's bina
 
 impl Sql {
     /// Deals with what the world has done to the stores since the model was called last.
-    pub(super) fn catch_up(&mut self, world: &mut World) {
+    pub(super) fn follow_world(&mut self, world: &mut World) {
         let dialect = self.dialect();
-        self.now = world.now;
         for (&node, instance) in &mut self.instances {
             let store = world.node_mut(node).stores[self.service].as_mut().unwrap();
             let server = &mut instance.server;
@@ -172,7 +171,7 @@ impl Sql {
         let at = self.at(node);
         let driver = self.driver(node);
         if std::mem::replace(&mut driver.session, session) != session {
-            driver.tasks = Default::default();
+            driver.end_tasks();
             let now = world.now;
             world.store_at(at).pause(now, None);
         }

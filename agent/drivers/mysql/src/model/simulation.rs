@@ -1,5 +1,6 @@
 //! The real plan under random faults. `cargo xtask simulate --store mysql` runs more seeds.
 
+use tenure_simulated_drivers::Shelled;
 use tenure_world::faults::{RealPlan, check, further_seeds, seeds};
 use tenure_world::store::Flavor;
 use tenure_world::world::driver_of;
@@ -8,7 +9,7 @@ use super::Sql;
 
 const MYSQL: RealPlan = RealPlan {
     flavor: Flavor::Sql,
-    driver: driver_of::<Sql>,
+    driver: driver_of::<Shelled<Sql>>,
     name: "mysql",
     // `CommitEmpty`, `DeleteEpoch`, `Depose` and `Rewind` need hundreds of seeds, so only longer
     // runs are sure to take them.

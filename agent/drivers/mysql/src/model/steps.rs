@@ -1,8 +1,8 @@
 //! What each step does to a server.
 
 use tenure_agent::driver::former_primary::{Deposal, DeposalAction, DeposalLook, FormerState};
-use tenure_core::failover::store::{FenceKind, RequestError, StoreRequest};
-use tenure_core::values::{Endpoint, Epoch, Millis, NodeId, Position};
+use tenure_core::failover::store::{FenceKind, RequestError};
+use tenure_core::values::{Endpoint, Millis, NodeId};
 use tenure_world::store::Process;
 use tenure_world::world::model::refused;
 use tenure_world::world::{World, node_of};
@@ -13,19 +13,11 @@ use crate::facts::accounts::READER;
 use crate::facts::dialect::Dialect;
 use crate::facts::row::Row;
 use crate::facts::{Facts, PrimaryRole};
-use crate::memory::Memory;
 use crate::plan::Step;
-
-/// A new primary's fence of its predecessor.
-#[derive(Debug, Clone)]
-pub(super) struct Deposing {
-    pub(super) deposal: Deposal,
-    replaced_in: Epoch,
-}
 
 impl Sql {
     #[expect(clippy::too_many_lines, reason = "a table with one row for each step")]
-    pub(super) fn take(
+    pub(super) fn obey(
         &mut self,
         world: &mut World,
         node: u64,
@@ -50,7 +42,7 @@ impl Sql {
                     world.store_at(self.at(*replica)).unlink();
                 }
             }
-            Step::Fence => drop(self.fence_server(world, node, FenceKind::Full)),
+            Step::Fence => tenure_simulated_drivers::fence(self, world, at, FenceKind::Full),
             Step::Close { gently } => {
                 let store = world.store_at(at);
                 store.fenced = true;
@@ -58,11 +50,7 @@ impl Sql {
                     store.cut_off();
                 }
             }
-            Step::Depose(_) => {
-                if let Some(deposing) = &mut self.driver(node).tasks.deposing {
-                    deposing.deposal.retry(world.now);
-                }
-            }
+            Step::Depose(_) => self.driver(node).shell.host_mut().retry_deposal(),
             Step::Open(role) | Step::WriteEpoch(role) => self.promote(world, node, *role, facts),
             Step::WaitForReplicas(acks) => {
                 server.variables.acknowledges = false;
@@ -139,40 +127,15 @@ impl Sql {
         reached.map_err(|error| refused(&error.to_string()))
     }
 
-    /// A full fence ends the connections of the replicas. It locks no account, so they connect
-    /// again.
-    pub(super) fn fence_server(
-        &mut self,
-        world: &mut World,
-        node: u64,
-        kind: FenceKind,
-    ) -> Position {
-        let now = world.now;
-        let driver = self.driver(node);
-        driver.reading = None;
-        driver.tasks.hear(|| StoreRequest::Fence(kind));
-        driver.remember(now, Memory::begin_fence);
-        world.fence_store(self.at(node), kind);
-        world.store_at(self.at(node)).pause(now, None);
-        let own = (!self.has_restarted_unseen(node)).then(|| self.status(world, node));
-        let driver = self.driver(node);
-        let position = driver.remember(now, |memory| memory.fenced(own, now));
-        match self.hides_position(world, node) {
-            true => Position::Unknown,
-            false => position,
-        }
-    }
-
     /// Stops replication, so that the rest of the relay log is never applied. Then writes the epoch
     /// and lets writes in.
     fn promote(&mut self, world: &mut World, node: u64, role: PrimaryRole, facts: &Facts) {
         let at = self.at(node);
         let dialect = self.dialect();
         if let Some(former) = facts.predecessor() {
-            self.driver(node).tasks.deposing = Some(Deposing {
-                deposal: Deposal::new(former, facts.notes.runs.number()),
-                replaced_in: role.epoch,
-            });
+            let driver = self.driver(node);
+            driver.shell.host_mut().deposal = Some(Deposal::new(former, facts.notes.runs.number()));
+            driver.tasks.deposes_in = role.epoch;
         }
         if facts.own.read_only {
             self.stop_replication(world, node);
@@ -201,10 +164,11 @@ impl Sql {
 
     /// Does what the real [`Deposal`] asks for, until it has to wait.
     pub(super) fn go_on_deposing(&mut self, world: &mut World, node: u64) {
-        let Some(mut deposing) = self.driver(node).tasks.deposing.take() else {
+        let driver = self.driver(node);
+        let Some(mut deposal) = driver.shell.host_mut().deposal.take() else {
             return;
         };
-        let deposal = &mut deposing.deposal;
+        let replaced_in = driver.tasks.deposes_in;
         let (former, now) = (node_of(deposal.former()).0, world.now);
         loop {
             match deposal.next(now) {
@@ -221,7 +185,7 @@ impl Sql {
                 }
                 DeposalAction::Look(_) => {
                     let status = self.status(world, former);
-                    deposal.saw(status.as_former_primary(deposing.replaced_in), now);
+                    deposal.saw(status.as_former_primary(replaced_in), now);
                 }
                 DeposalAction::Fence => {
                     world.count("fenced by its successor");
@@ -230,7 +194,7 @@ impl Sql {
                 }
             }
         }
-        self.driver(node).tasks.deposing = Some(deposing);
+        self.driver(node).shell.host_mut().deposal = Some(deposal);
     }
 
     fn stop_receiver(&mut self, world: &mut World, node: u64) {

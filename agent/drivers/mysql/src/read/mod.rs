@@ -19,6 +19,7 @@ use std::time::Duration;
 use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::members::{LinkClaim, ReplicaLink, ReplicaLinks};
 use tenure_agent::driver::net::ConnectionError;
+use tenure_agent::driver::shell::DriverMemory as _;
 use tenure_client::store::StoreError;
 use tenure_core::failover::Presence;
 use tenure_core::failover::store::{Aspect, Goal};
@@ -54,10 +55,10 @@ enum BinaryLog {
 impl Mysql {
     /// The first query of an observation.
     pub(crate) async fn query_for_observation(&mut self) -> Answers<'static> {
-        self.supervisor.probe();
+        self.shell.supervisor().probe();
         let copier = self.copier.state();
         let theirs = self.primary_reader.finished().await;
-        let run = self.memory.notes().runs.number();
+        let run = self.shell.memory().notes().runs.number();
         let unanswered = |seen| ServerAnswers::Unanswered(Box::new(seen));
         let server = match self.read_status().await {
             Ok((Ok(own), log)) => {
@@ -65,20 +66,28 @@ impl Mysql {
             }
             Ok((Err(error), _)) => {
                 let why = error.to_string();
-                unanswered(self.supervisor.unanswered(run, Presence::Running, &why))
+                unanswered(
+                    self.shell
+                        .supervisor()
+                        .unanswered(run, Presence::Running, &why),
+                )
             }
-            Err(ConnectionError::Refused) => match self.supervisor.note_refusal().await {
+            Err(ConnectionError::Refused) => match self.shell.supervisor().note_refusal().await {
                 Some(start) => {
-                    let copy = self.memory.notes().unverified_copy.as_ref();
+                    let copy = self.shell.memory().notes().unverified_copy.as_ref();
                     ServerAnswers::Stopped {
                         start,
                         is_half_swapped: copy.is_some_and(copy_record::is_half_swapped),
-                        seen: Box::new(self.supervisor.exited()),
+                        seen: Box::new(self.shell.supervisor().exited()),
                     }
                 }
-                None => unanswered(self.supervisor.unseen(run, &ConnectionError::Refused)),
+                None => unanswered(
+                    self.shell
+                        .supervisor()
+                        .unseen(run, &ConnectionError::Refused),
+                ),
             },
-            Err(error) => unanswered(self.supervisor.unseen(run, &at_login(error))),
+            Err(error) => unanswered(self.shell.supervisor().unseen(run, &at_login(error))),
         };
         Answers { copier, server }
     }
@@ -92,7 +101,7 @@ impl Mysql {
         };
         let dialect = self.connections.watching.insert(conn).dialect;
         // An order waits for the running observation, so the usual one takes a single round trip.
-        if dialect == Dialect::MariaDb && self.memory.is_managed() {
+        if dialect == Dialect::MariaDb && self.shell.memory().is_managed() {
             let both = sql::together(&[&sql::status(dialect), &sql::try_binary_log()]);
             match self.connections.query(On::Watching, &both).await {
                 Ok(answers) => return Ok((Status::read(dialect, &answers), BinaryLog::Open)),
@@ -110,8 +119,8 @@ impl Mysql {
         log: BinaryLog,
         theirs: Option<PrimaryGtids>,
     ) -> ObservedAnswers {
-        self.supervisor.note_running();
-        let notes = self.memory.notes();
+        self.shell.supervisor().note_running();
+        let notes = self.shell.memory().notes();
         let known = notes.runs.process();
         let process = self.connections.watching.as_ref().map(|conn| &conn.run);
         let new_process = process.filter(|name| !known.is_some_and(|known| is_same(known, name)));
@@ -127,12 +136,12 @@ impl Mysql {
         ObservedAnswers {
             new_process: new_process.cloned(),
             is_log_closed: log == BinaryLog::Untried
-                && self.memory.is_managed()
+                && self.shell.memory().is_managed()
                 && checks::is_log_closed(&mut self.connections, &own).await,
             primary_gtids: theirs,
             copy_files: copy_files.unwrap_or_default(),
-            overdue_write: self.supervisor.probe().overdue(),
-            write_waits_for_replicas: self.supervisor.probe().waits_for_replicas(),
+            overdue_write: self.shell.supervisor().probe().overdue(),
+            write_waits_for_replicas: self.shell.supervisor().probe().waits_for_replicas(),
             since_cut_off: self.connections.cut_off.map(|at| at.elapsed()),
             own,
         }
@@ -145,7 +154,7 @@ impl Mysql {
         aspect: Aspect,
     ) -> Result<Answers<'a>, StoreError> {
         let mut copier = self.copier.state();
-        if self.memory.awaits_copy(goal, aspect) {
+        if self.shell.memory().awaits_copy(goal, aspect) {
             copier = self.copier.wait(COPY_TIMEOUT).await;
             if let LongStepState::Running { .. } | LongStepState::Done { .. } = copier {
                 let server = ServerAnswers::NotAsked;
@@ -160,7 +169,7 @@ impl Mysql {
             _ => GoalAnswers {
                 goal,
                 aspect,
-                accounts: match self.memory.needs_accounts(goal, aspect) {
+                accounts: match self.shell.memory().needs_accounts(goal, aspect) {
                     true => Some(self.read_accounts(dialect).await?),
                     false => None,
                 },
@@ -248,7 +257,7 @@ impl Mysql {
             // `mariadb-backup` writes on this machine. A clone writes wherever the server runs.
             Question::RoomToCopy(primary, size) => Answer::RoomToCopy(
                 match facts.settings.copy_method == CopyMethod::MariadbBackup
-                    || self.supervisor.process().is_some()
+                    || self.shell.supervisor().process().is_some()
                 {
                     true => {
                         Some(room::for_copy(facts, size, &connections.connector, &primary).await)
@@ -263,7 +272,7 @@ impl Mysql {
                 let answers = self.watch(&sql::connection_use()).await;
                 Answer::ConnectionUse(answers.as_ref().and_then(ConnectionUse::read))
             }
-            Question::Unfenced => Answer::Unfenced(self.supervisor.deposer.due()),
+            Question::Unfenced => Answer::Unfenced(self.shell.supervisor().deposer.due()),
             Question::BlockedCopy => Answer::BlockedCopy(checks::blocks_a_copy(connections).await),
             Question::Members(members) => {
                 let mut answered = Vec::new();
@@ -308,7 +317,7 @@ impl Mysql {
                 }
             }
             Question::Logins => Answer::Logins(self.try_logins().await),
-            Question::Probe => Answer::Probe(self.supervisor.probe().status()),
+            Question::Probe => Answer::Probe(self.shell.supervisor().probe().status()),
         })
     }
 
@@ -410,7 +419,7 @@ impl Mysql {
     }
 
     async fn lacks_clone_plugin(&mut self, dialect: Dialect) -> Result<bool, StoreError> {
-        if dialect == Dialect::MariaDb || self.memory.is_set_up() {
+        if dialect == Dialect::MariaDb || self.shell.memory().is_set_up() {
             return Ok(false);
         }
         let plugin = self
@@ -485,10 +494,10 @@ impl Mysql {
             let days = self.connections.connector.certificate_days().await;
             self.logins.tls.connected(days);
         }
-        if self.memory.is_managed() {
+        if self.shell.memory().is_managed() {
             self.connections.warm_up().await;
         }
-        checks::check_readiness(&mut self.connections, &mut self.supervisor).await;
+        checks::check_readiness(&mut self.connections, self.shell.supervisor()).await;
         self.logins.tls.said()
     }
 }

@@ -1,5 +1,4 @@
-//! Takes steps, and fences an instance. Notes come before the statements, because those may take
-//! effect without an answer.
+//! Takes steps, and fences an instance.
 
 pub(crate) mod copy;
 mod depose;
@@ -17,15 +16,16 @@ use std::time::Duration;
 
 use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::process::KillOrder;
+use tenure_agent::driver::shell::{self, DriverMemory as _, Tasks as _};
 use tenure_agent::driver::{datadir, helper};
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::values::Position;
+use tenure_core::failover::store::FenceKind;
 
 use crate::Mysql;
 use crate::facts::dialect::Dialect;
 use crate::facts::gtid::{BinlogState, Gtids};
 use crate::facts::status::Status;
-use crate::facts::{Facts, LimitRaise, Reading, Setup};
+use crate::facts::{Facts, LimitRaise, Setup};
 use crate::layout::{self, Task};
 use crate::plan::Step;
 use crate::sql::{self, Change};
@@ -37,25 +37,18 @@ const ACK_THREAD_ENDS_WITHIN: Duration = Duration::from_secs(1);
 const KILLED_WITHIN: Duration = Duration::from_secs(2);
 
 impl Mysql {
-    pub(crate) async fn run_step(
+    /// Takes a step at an instance that has not answered.
+    pub(crate) async fn take_at_stopped(
         &mut self,
         step: &Step,
-        reading: &Reading,
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
-        if let Reading::Running(facts) = reading {
-            self.remember(|memory, now| memory.before_step(step, Some(facts), now));
-            self.take(step, facts, access).await?;
-            self.remember(|memory, now| memory.after_step(step, facts, now));
-            return Ok(());
-        }
-        self.remember(|memory, now| memory.before_step(step, None, now));
         if *step == Step::Start {
-            self.supervisor.start(access);
+            self.shell.supervisor().start(access);
         } else if *step == Step::KillLingering {
             self.kill_lingering(access).await;
         } else if let (Step::RestoreOldData, Some(copy)) =
-            (step, &self.memory.notes().unverified_copy)
+            (step, &self.shell.memory().notes().unverified_copy)
         {
             match &self.settings.helper {
                 Some(helper) => helper.undo_swap(copy.aside, access).await?,
@@ -82,7 +75,7 @@ impl Mysql {
     }
 
     /// Takes a step at a running instance.
-    async fn take(
+    pub(crate) async fn take_at_running(
         &mut self,
         step: &Step,
         facts: &Facts,
@@ -136,7 +129,7 @@ impl Mysql {
             }
             Step::EndOldClients => return self.end_old_clients(access).await,
             Step::Depose(_) => {
-                self.supervisor.deposer.retry(access);
+                self.shell.supervisor().deposer.retry(access);
                 return Ok(());
             }
             Step::SetUp(changes) => return self.set_up(own, changes, access).await,
@@ -184,7 +177,7 @@ impl Mysql {
                 "ending connections",
                 self.connections.end_clients(access).await,
             ),
-            Step::Fence => return self.fence_or_kill(false, access).await.map(drop),
+            Step::Fence => return shell::fence(self, FenceKind::Full, access).await.map(drop),
             Step::Close { gently } => (
                 "the switch to read-only",
                 self.connections
@@ -437,25 +430,24 @@ impl Mysql {
 
     /// Fences the instance, and checks its state afterwards. An orderly fence, during a switchover,
     /// keeps the replicas attached. Any other fence detaches them. No commit waits for their
-    /// acknowledgement by then.
+    /// acknowledgement by then. None if no process runs.
     pub(crate) async fn fence_or_kill(
         &mut self,
         orderly: bool,
         access: &WriteAccess,
-    ) -> Result<Position, StoreError> {
-        self.remember(|memory, _| memory.begin_fence());
-        let own = match self.fence_by_statement(orderly, access).await {
-            Ok(own) => own,
+    ) -> Result<Option<Status>, StoreError> {
+        match self.fence_by_statement(orderly, access).await {
+            Ok(own) => Ok(own),
             // An orderly stop may report success for commits that no replica has. A killed process
             // reports nothing, so the agent kills it first. `stop` then keeps a service manager
             // from restarting it.
             Err(failed) => self
-                .supervisor
+                .shell
+                .supervisor()
                 .stop(failed, KillOrder::First, access)
                 .await
-                .map(|()| None)?,
-        };
-        Ok(self.remember(|memory, now| memory.fenced(own, now)))
+                .map(|()| None),
+        }
     }
 
     /// None if no process runs, so that nothing can take writes.

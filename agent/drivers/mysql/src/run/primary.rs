@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tenure_agent::driver::former_primary::Deposal;
 use tenure_agent::driver::net::ConnectionError;
+use tenure_agent::driver::shell::DriverMemory as _;
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::values::{Endpoint, Epoch};
 use tokio::time::Instant;
@@ -30,7 +31,7 @@ impl Mysql {
         access: &WriteAccess,
     ) {
         let settings = Arc::clone(&self.settings);
-        let deposal = Deposal::new(former.clone(), self.memory.notes().runs.number());
+        let deposal = Deposal::new(former.clone(), self.shell.memory().notes().runs.number());
         let connect = move || {
             let mut connections = Connections::new(&settings, None);
             connections.connector = connections.connector.to(&former);
@@ -41,7 +42,10 @@ impl Mysql {
                 fence_within: settings.fence_within,
             }
         };
-        self.supervisor.deposer.begin(deposal, connect, access);
+        self.shell
+            .supervisor()
+            .deposer
+            .begin(deposal, connect, access);
     }
 
     /// Writes the epoch into the data, and opens a read-only instance.
@@ -130,7 +134,7 @@ impl Mysql {
     ) -> Result<(), ConnectionError> {
         let until = Instant::now() + lasting;
         self.pause = Some(Pause::begin(&mut self.connections, lasting, access).await?);
-        self.supervisor.quiesced_until = Some(until);
+        self.shell.supervisor().quiesced_until = Some(until);
         Ok(())
     }
 
@@ -142,7 +146,7 @@ impl Mysql {
         // After a pause that never began, a stall must go on counting. Otherwise no failover would
         // follow.
         if self.pause.is_some() {
-            self.supervisor.probe().reset();
+            self.shell.supervisor().probe().reset();
         }
         let is_ended = self.end_pause_with(&sql::end_pause(), access).await;
         let abandoned = own.pause().filter(|_| !is_ended);
@@ -151,7 +155,7 @@ impl Mysql {
 
     /// Ends the agent's own pause, as [`Pause::end_with`] does. False if there is none.
     pub(super) async fn end_pause_with(&mut self, ending: &Change, access: &WriteAccess) -> bool {
-        self.supervisor.quiesced_until = None;
+        self.shell.supervisor().quiesced_until = None;
         match self.pause.take() {
             Some(pause) => {
                 pause

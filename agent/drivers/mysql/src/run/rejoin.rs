@@ -9,6 +9,7 @@ use tenure_agent::driver::disk::on_disk;
 use tenure_agent::driver::net::{ConnectionError, host_and_port};
 use tenure_agent::driver::rejoin::{RESEED, RejoinPermit, prune_saved, saved_name};
 use tenure_agent::driver::settings::OnDiverged;
+use tenure_agent::driver::shell::Tasks as _;
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::values::{Endpoint, Epoch};
 
@@ -154,7 +155,7 @@ impl Mysql {
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
         self.remember(|memory, _| memory.begin_reset(own));
-        self.journal.flush().await?;
+        self.shell.flush().await?;
         let within = self.settings.apply_within.max(self.connections.within);
         let change = sql::reset_gtids(own, state, gtids);
         let done = self.connections.execute_once(&change, within, access).await;
@@ -186,7 +187,7 @@ impl Mysql {
             .replica()
             .is_some_and(|replica| replica.applies || replica.has_receiver())
         {
-            return Box::pin(self.take(&Step::StopApplier, facts, access)).await;
+            return Box::pin(self.take_at_running(&Step::StopApplier, facts, access)).await;
         }
         if facts.must_keep_logs() {
             self.keep_logs(own, access).await?;
@@ -201,7 +202,7 @@ impl Mysql {
         job.limit.send_replace(limit);
         let copy = facts.copy_note(&theirs.status, job.aside);
         self.remember(|memory, _| memory.prepare_copy(copy, permit, kept_tables));
-        self.journal.flush().await?;
+        self.shell.flush().await?;
         if self
             .copier
             .begin(primary.clone(), access, |progress, access| {
@@ -293,14 +294,15 @@ impl Mysql {
         facts: &Facts,
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
-        let (Some(copying), Some(copy)) = (self.memory.copying(), &facts.notes.unverified_copy)
+        let (Some(copying), Some(copy)) =
+            (self.shell.memory().copying(), &facts.notes.unverified_copy)
         else {
             return Ok(());
         };
         let primary = copying.from.clone();
         let job = self.copy_job(&facts.own, &primary, copy.aside).await?;
         self.remember(|memory, _| memory.prepare_swap());
-        self.journal.flush().await?;
+        self.shell.flush().await?;
         self.copier.forget();
         self.copier
             .begin(primary, access, |_, access| job.swap(access));

@@ -30,7 +30,7 @@ impl Mysql {
         let own = &facts.own;
         let applies = own.replica().is_some_and(|replica| replica.applies);
         self.pause = None;
-        self.supervisor.quiesced_until = None;
+        self.shell.supervisor().quiesced_until = None;
         let change = sql::attach(
             own,
             primary,

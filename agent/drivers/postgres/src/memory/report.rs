@@ -1,6 +1,7 @@
 //! Says what the core must know of an instance: its role, its health, and its problems.
 
 use tenure_agent::driver::health::ProbeStatus;
+use tenure_agent::driver::shell::DriverMemory as _;
 use tenure_core::failover::Presence;
 use tenure_core::failover::store::{Observation, Observed};
 use tenure_core::records::{AckControl, Health, InstanceFacts, OptOut, Unfit, Unmanaged};
@@ -30,7 +31,7 @@ const HANGS_IN_RESTORE: &str = "the replay still waits for a restore_command, so
 
 impl Memory {
     /// Says what the facts of an observation mean, and notes that the leader hears it.
-    pub(crate) fn report(&mut self, reading: &Reading, now: Moment) -> Observation {
+    pub(super) fn observation(&mut self, reading: &Reading, now: Moment) -> Observation {
         let mut seen = match (&reading.server, self.handing_over()) {
             (ServerState::Running(facts), _) => self.of_answering(facts, now),
             (_, Some(seen)) => seen,

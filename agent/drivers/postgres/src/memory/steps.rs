@@ -18,8 +18,6 @@ use crate::plan::Step;
 /// What a fence must do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FenceOrder {
-    /// An earlier fence is still in force, and a reading can show that.
-    ReadBack,
     /// An immediate shutdown.
     Stop,
     /// A fast shutdown, which sends the standbys all WAL, and after this time an immediate one.
@@ -70,7 +68,7 @@ impl Step {
 
 impl Memory {
     /// Hears of a request before it begins.
-    pub(crate) fn accept(&mut self, request: &StoreRequest) {
+    pub(super) fn note_request(&mut self, request: &StoreRequest) {
         let (goal, aspect) = match request {
             StoreRequest::Reach { goal, aspect } if *aspect != Aspect::Position => {
                 (Some(goal), *aspect)
@@ -123,13 +121,8 @@ impl Memory {
         self.known.jobs.forget(Job::Fetch);
     }
 
-    /// Notes an operator's order to replace the data.
-    pub(crate) fn rebuild(&mut self, epoch: Epoch) {
-        (self.known.notes.rebuild, self.blocked) = (Some(epoch), None);
-    }
-
     /// Notes what a step may bring about, even if it fails or the agent never hears its end.
-    pub(crate) fn before_step(&mut self, step: &Step, facts: Option<&Facts>, now: Moment) {
+    pub(super) fn note_step(&mut self, step: &Step, facts: Option<&Facts>, now: Moment) {
         step.job()
             .into_iter()
             .for_each(|job| self.known.jobs.begin(job));
@@ -228,16 +221,6 @@ impl Memory {
         self.fetching = Some(epoch);
     }
 
-    /// Notes that a step has succeeded.
-    pub(crate) fn after_step(&mut self, step: &Step, facts: Option<&Facts>, now: Moment) {
-        if let (Step::Promote(_), Some(facts)) = (step, facts) {
-            self.process.promotion = Some((facts.own.wal.replayed, now));
-        }
-        if *step == Step::Stop {
-            self.fenced(Stopped::default(), now);
-        }
-    }
-
     pub(super) fn job_ended(&mut self, job: Job, result: Result<JobOutput, StoreError>) {
         let (known, process) = (&mut self.known, &mut self.process);
         let epoch = self
@@ -287,29 +270,8 @@ impl Memory {
         }
     }
 
-    /// Decides how to fence. `stalled` is how long the test write has made no progress.
-    pub(crate) fn before_fence(
-        &mut self,
-        kind: FenceKind,
-        stalled: Millis,
-        now: Moment,
-    ) -> FenceOrder {
-        if self.is_fenced {
-            return FenceOrder::ReadBack;
-        }
-        self.known.notes.is_start_due = true;
-        if kind == FenceKind::Full || !self.process.is_writable || stalled > Millis(0) {
-            self.handed_over = None;
-            return FenceOrder::Stop;
-        }
-        let within = self.known.settings.shutdown_within;
-        let until = now.after(Millis::from(within).plus(HANDS_OVER_FOR));
-        self.handed_over = Some((Position::Unknown, until));
-        FenceOrder::ShutDown(within)
-    }
-
     /// Notes that all processes are gone. Returns the position, which only a shutdown shows.
-    pub(crate) fn fenced(&mut self, stopped: Stopped, now: Moment) -> Position {
+    pub(super) fn fenced(&mut self, stopped: Stopped, now: Moment) -> Position {
         let process = &mut self.process;
         let history = process.latest.as_ref().filter(|_| process.is_writable);
         // A standby that has the first byte of the last record has every commit.
@@ -326,8 +288,26 @@ impl Memory {
         position.unwrap_or_default()
     }
 
+    /// Decides how to fence. `stalled` is how long the test write has made no progress.
+    pub(super) fn order_fence(
+        &mut self,
+        kind: FenceKind,
+        stalled: Millis,
+        now: Moment,
+    ) -> FenceOrder {
+        self.known.notes.is_start_due = true;
+        if kind == FenceKind::Full || !self.process.is_writable || stalled > Millis(0) {
+            self.handed_over = None;
+            return FenceOrder::Stop;
+        }
+        let within = self.known.settings.shutdown_within;
+        let until = now.after(Millis::from(within).plus(HANDS_OVER_FOR));
+        self.handed_over = Some((Position::Unknown, until));
+        FenceOrder::ShutDown(within)
+    }
+
     /// Hears that a request has ended. A goal that was reached comes with its facts.
-    pub(crate) fn concluded(
+    pub(super) fn note_outcome(
         &mut self,
         request: &StoreRequest,
         outcome: Result<Option<&Facts>, &StoreError>,

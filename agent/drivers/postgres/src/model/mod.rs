@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `server.rs` | what a server stores, and what it answers |
 //! | `replication.rs` | what the servers do by themselves |
-//! | `agent.rs` | the calls of the driver's memory |
+//! | `read.rs` | what the driver hears in a reading |
 //! | `steps.rs` | what each step does, and the checks that it destroys nothing unsaved |
 //! | `simulation.rs` | the tests under random faults |
 //! | `script.rs` | servers without a leader, for the tests of single decisions |
@@ -22,7 +22,7 @@
 //!   model ignores the former, and takes the latter for a crash.
 //! * No test compares the model with real servers.
 
-mod agent;
+mod read;
 mod replication;
 pub(crate) mod script;
 mod server;
@@ -32,26 +32,25 @@ mod steps;
 use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::path::PathBuf;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use tenure_agent::driver::InstanceAt;
-use tenure_core::failover::store::{
-    Aspect, Attempt, FenceKind, Goal, Next, Observation, Repairs, RequestError, StoreRequest,
-    Upkeep,
-};
-use tenure_core::values::{Endpoint, Epoch, Millis, Moment, Position};
+use tenure_agent::driver::shell::{Shell, Tasks};
+use tenure_client::store::{Purpose, StoreError};
+use tenure_core::failover::store::{Observation, RequestError, StoreRequest};
+use tenure_core::values::{Endpoint, Millis, Moment};
+use tenure_simulated_drivers::{ModelledDatabase, STEP_TIME, SimulatedHost};
 use tenure_world::Dice;
 use tenure_world::store::Store;
 use tenure_world::world::World;
-use tenure_world::world::model::{At, Model};
+use tenure_world::world::model::At;
 
 use crate::facts::jobs::Job;
 use crate::facts::{Notes, Reading};
-use crate::memory::Memory;
-use crate::plan::{self, Step};
+use crate::memory::{FenceOrder, Memory, Stopped, Wishes};
+use crate::plan::Step;
 use crate::settings::Settings;
-use server::Server;
+use server::{Server, lsn};
 use steps::{Backup, Task};
 
 /// All instances of one service.
@@ -62,8 +61,6 @@ struct Cluster {
     instances: BTreeMap<u64, Instance>,
     /// Whether an agent can start a server that the world has killed. Otherwise only the world can.
     restarts_crashed: bool,
-    /// When the world has called the model last.
-    now: Moment,
 }
 
 #[derive(Clone)]
@@ -72,13 +69,13 @@ struct Instance {
     server: Server,
     /// The [`Store::restarts`] that the model has dealt with.
     restarts: u64,
-    memory: Memory,
+    shell: Shell<Memory, SimulatedHost>,
+    /// As [`Wishes::watch`].
+    watched: Option<Endpoint>,
     /// The session of the agent at the latest tick.
     session: u64,
     tasks: BTreeMap<Job, Task>,
     backup: Option<Backup>,
-    /// The latest observation's reading with its time, unless a step has followed.
-    reading: Option<(Moment, Rc<Reading>)>,
     /// The latest observation at which the server has answered.
     shown: Observation,
     /// When the agent has last read the primary between requests.
@@ -104,11 +101,11 @@ impl Instance {
             endpoint,
             server,
             restarts: 0,
-            memory: Memory::new(settings, Notes::default()),
+            shell: shell(settings, Notes::default()),
+            watched: None,
             session: 0,
             tasks: BTreeMap::new(),
             backup: None,
-            reading: None,
             shown: Observation::nothing(),
             watched_at: Moment(0),
             promised_acks: 0,
@@ -118,7 +115,26 @@ impl Instance {
     }
 
     fn settings(&self) -> Arc<Settings> {
-        Arc::clone(&self.memory.known().settings)
+        Arc::clone(&self.shell.memory().known().settings)
+    }
+}
+
+fn shell(settings: Arc<Settings>, notes: Notes) -> Shell<Memory, SimulatedHost> {
+    Shell::on(SimulatedHost::default(), Memory::new(settings, notes))
+}
+
+impl Tasks for Instance {
+    type Memory = Memory;
+    type Host = SimulatedHost;
+
+    fn shell(&mut self) -> &mut Shell<Memory, SimulatedHost> {
+        &mut self.shell
+    }
+
+    fn carry_out(&mut self, wishes: Wishes) {
+        let jobs = &self.shell.memory().known().jobs;
+        self.tasks.retain(|job, _| jobs.is_running(*job));
+        self.watched = wishes.watch;
     }
 }
 
@@ -159,18 +175,16 @@ impl Flaw for NoFlaw {
     fn plant(_: &mut Reading) {}
 }
 
-/// The servers and their drivers, as the world calls them.
+/// The servers, as their drivers reach them.
 #[derive(Clone)]
 struct Modelled<F = NoFlaw> {
     cluster: Cluster,
     flaw: PhantomData<F>,
 }
 
-impl<F: Flaw> Model for Modelled<F> {
-    type Facts = Rc<Reading>;
-    type Step = Step;
-
-    const STEP_TIME: Millis = Millis(1);
+impl<F: Flaw> ModelledDatabase for Modelled<F> {
+    type Memory = Memory;
+    type Driver = Instance;
 
     fn new(world: &World, service: usize) -> Self {
         let mut dice = Dice::new(world.seed ^ 0x0009_0579_4e55);
@@ -187,7 +201,6 @@ impl<F: Flaw> Model for Modelled<F> {
             service,
             instances: world.node_ids().filter_map(instance).collect(),
             restarts_crashed,
-            now: world.now,
         };
         Self {
             cluster,
@@ -195,59 +208,19 @@ impl<F: Flaw> Model for Modelled<F> {
         }
     }
 
-    fn read(
-        &mut self,
-        world: &mut World,
-        at: At,
-        goal: &Goal,
-        aspect: Aspect,
-    ) -> Result<Rc<Reading>, RequestError> {
+    fn driver_on(&mut self, node: u64) -> Option<&mut Instance> {
+        self.cluster.instances.get_mut(&node)
+    }
+
+    fn restart_driver(&mut self, at: At, notes: Notes) {
+        let instance = self.cluster.instance(at.node);
+        instance.shell = shell(instance.settings(), notes);
+        instance.tasks.clear();
+        (instance.watched, instance.shown) = (None, Observation::nothing());
+    }
+
+    fn catch_up(&mut self, world: &mut World, _: At) {
         self.cluster.catch_up(world);
-        let mut reading = self.cluster.read_for(world, at.node, goal, aspect)?;
-        F::plant(&mut reading);
-        Ok(Rc::new(reading))
-    }
-
-    fn run_number(&self, _: &World, at: At, _: &Rc<Reading>) -> u64 {
-        self.cluster.instances[&at.node]
-            .memory
-            .notes()
-            .runs
-            .number()
-    }
-
-    fn plan(reading: &Rc<Reading>, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
-        plan::plan(reading, goal, attempt)
-    }
-
-    fn run(
-        &mut self,
-        world: &mut World,
-        at: At,
-        step: &Step,
-        reading: &Rc<Reading>,
-    ) -> Result<(), RequestError> {
-        self.cluster.catch_up(world);
-        let (facts, now, instance) = (reading.facts(), world.now, self.cluster.instance(at.node));
-        (instance.reading, instance.session) = (None, world.node(at.node).session);
-        instance.memory.before_step(step, facts, now);
-        self.cluster.take(world, at.node, step, facts)?;
-        self.cluster
-            .instance(at.node)
-            .memory
-            .after_step(step, facts, now);
-        Ok(())
-    }
-
-    fn time_of(&self, _: &World, at: At, step: &Step) -> Millis {
-        match (step, self.cluster.server(at.node).replay.takes) {
-            (Step::AwaitPromotion, Millis(1..)) => Millis(20),
-            _ => Self::STEP_TIME,
-        }
-    }
-
-    fn destroys(step: &Step) -> bool {
-        matches!(step, Step::Rewind(..) | Step::Swap(..))
     }
 
     fn tick(&mut self, world: &mut World) {
@@ -255,46 +228,70 @@ impl<F: Flaw> Model for Modelled<F> {
         self.cluster.let_servers_work(world);
     }
 
-    fn fence(&mut self, world: &mut World, at: At, kind: FenceKind) -> Position {
-        self.cluster.catch_up(world);
-        self.cluster.fence_server(world, at.node, kind)
-    }
-
-    fn rebuild(&mut self, _: &mut World, at: At, epoch: Epoch) -> Result<(), RequestError> {
-        self.cluster.instance(at.node).memory.rebuild(epoch);
-        Ok(())
-    }
-
-    fn read_for_repairs(&mut self, world: &mut World, at: At) -> Option<Rc<Reading>> {
-        self.cluster.catch_up(world);
-        let reading = self.cluster.read_observation(world, at.node);
-        self.cluster.instance(at.node).reading = Some((world.now, Rc::clone(&reading)));
-        Some(reading)
-    }
-
-    fn repairs(reading: &Rc<Reading>, upkeep: Upkeep<'_>) -> Repairs<Step> {
-        plan::repairs(reading, upkeep)
-    }
-
-    fn observe(&mut self, world: &mut World, at: At) -> Observation {
-        self.cluster.catch_up(world);
-        self.cluster.observation(world, at.node)
-    }
-
-    fn fulfilled(&mut self, at: At, request: &StoreRequest, reading: Option<&Rc<Reading>>) {
-        let (now, instance) = (self.cluster.now, self.cluster.instance(at.node));
-        if let Some(goal) = request.promotion() {
-            instance.promised_acks = goal.acks.replicas();
+    fn read(
+        &mut self,
+        world: &mut World,
+        at: At,
+        purpose: Purpose<'_>,
+    ) -> Result<Reading, RequestError> {
+        let answers = match purpose {
+            Purpose::Observation => self.cluster.answer_observation(world, at.node),
+            Purpose::Goal(goal, aspect) => self.cluster.answer_for(world, at.node, goal, aspect)?,
+        };
+        let instance = self.cluster.instance(at.node);
+        let mut reading = instance.remember(|memory, now| memory.interpret(answers, now));
+        if purpose != Purpose::Observation {
+            F::plant(&mut reading);
         }
-        let facts = reading.and_then(|reading| reading.facts());
-        instance.memory.concluded(request, Ok(facts), now);
+        Ok(reading)
     }
 
-    fn agent_started(&mut self, at: At) {
-        if let Some(instance) = self.cluster.instances.get_mut(&at.node) {
-            instance.memory = Memory::new(instance.settings(), instance.memory.notes().clone());
-            instance.tasks.clear();
-            (instance.reading, instance.shown) = (None, Observation::nothing());
+    fn take(
+        &mut self,
+        world: &mut World,
+        at: At,
+        step: &Step,
+        reading: &Reading,
+        (): (),
+    ) -> Result<(), RequestError> {
+        self.cluster.instance(at.node).session = world.node(at.node).session;
+        self.cluster.take(world, at.node, step, reading.facts())
+    }
+
+    fn fence(&mut self, world: &mut World, at: At, order: FenceOrder) -> Stopped {
+        let is_orderly = order != FenceOrder::Stop && world.store_at(at).writable;
+        let checkpoint = is_orderly.then(|| lsn(self.cluster.shut_down(world, at.node)));
+        self.cluster.stop(world, at.node);
+        Stopped { checkpoint }
+    }
+
+    fn complete(&mut self, world: &mut World, at: At, reading: &Reading, seen: &mut Observation) {
+        self.cluster.complete(world, at.node, reading, seen);
+    }
+
+    fn concluded(
+        &mut self,
+        world: &World,
+        at: At,
+        request: &StoreRequest,
+        error: Option<&StoreError>,
+    ) {
+        if let (Some(goal), None) = (request.promotion(), error) {
+            self.cluster.instance(at.node).promised_acks = goal.acks.replicas();
         }
+        if let (StoreRequest::Reach { goal, .. }, Some(StoreError::Blocked(_))) = (request, error) {
+            self.cluster.call_operator(world, at.node, goal);
+        }
+    }
+
+    fn time_of(&self, _: &World, at: At, step: &Step) -> Millis {
+        match (step, self.cluster.server(at.node).replay.takes) {
+            (Step::AwaitPromotion, Millis(1..)) => Millis(20),
+            _ => STEP_TIME,
+        }
+    }
+
+    fn destroys(step: &Step) -> bool {
+        matches!(step, Step::Rewind(..) | Step::Swap(..))
     }
 }

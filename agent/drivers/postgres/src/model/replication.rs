@@ -19,7 +19,6 @@ const CONNECTS_EVERY: Millis = Millis(5_000);
 impl Cluster {
     /// Deals with what the world has done to the stores since the model was called last.
     pub(super) fn catch_up(&mut self, world: &mut World) {
-        self.now = world.now;
         for node in world.node_ids() {
             if !self.instances.contains_key(&node) {
                 continue;

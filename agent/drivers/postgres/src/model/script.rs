@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use tenure_core::failover::store::{
-    Acks, Aspect, Attempt, FenceKind, Goal, Maintenance, Next, PrimaryGoal, ReplicaKind,
+    Acks, Aspect, Attempt, FenceKind, Goal, Halt, Maintenance, Next, PrimaryGoal, ReplicaKind,
     StoreRequest, Upkeep,
 };
 use tenure_core::records::Mode;
 use tenure_core::values::{Endpoint, Epoch, Millis, NodeId};
+use tenure_simulated_drivers::Shelled;
 use tenure_world::store::Flavor;
-use tenure_world::world::model::Model as _;
+use tenure_world::world::model::{Answer, Failure, Model as _};
 use tenure_world::world::{Setup, World};
 
 use super::Modelled;
@@ -22,7 +23,7 @@ const TICK: Millis = Millis(5);
 
 pub(crate) struct Script {
     pub(crate) world: World,
-    model: Modelled,
+    model: Shelled<Modelled>,
 }
 
 pub(crate) fn endpoint(node: u64) -> Endpoint {
@@ -61,8 +62,8 @@ impl Script {
         let mut world = World::new(&setup);
         world.node_ids().for_each(|node| world.kill_agent(node));
         (1..=3).for_each(|server| world.kill_server(server));
-        let mut model: Modelled = Modelled::new(&world, 0);
-        for instance in model.cluster.instances.values_mut() {
+        let mut model = Shelled::<Modelled>::new(&world, 0);
+        for instance in model.database.cluster.instances.values_mut() {
             instance.server.replay.takes = Millis(0);
         }
         let mut script = Self { world, model };
@@ -103,12 +104,15 @@ impl Script {
     }
 
     pub(crate) fn fence(&mut self, node: u64) {
-        let at = self.model.cluster.at(node);
-        self.model.fence(&mut self.world, at, FenceKind::Full);
+        let at = self.model.database.cluster.at(node);
+        let request = StoreRequest::Fence(FenceKind::Full);
+        self.model.accept(&mut self.world, at, &request);
+        self.model
+            .fence(&mut self.world, at, FenceKind::Full, Answer::Arrives);
     }
 
     pub(crate) fn snapshot(&self, node: u64) -> Snapshot {
-        self.model.cluster.snapshot(&self.world, node)
+        self.model.database.cluster.snapshot(&self.world, node)
     }
 
     /// How many records of the WAL a slot keeps.
@@ -119,9 +123,9 @@ impl Script {
 
     /// Makes one round of repairs, with a new reading of the primary. Returns its steps.
     pub(crate) fn repair(&mut self, node: u64, goal: &Goal) -> Vec<String> {
-        let at = self.model.cluster.at(node);
-        let instance = self.model.cluster.instance(node);
-        (instance.watched_at, instance.reading) = Default::default();
+        let at = self.model.database.cluster.at(node);
+        let instance = self.model.database.cluster.instance(node);
+        instance.watched_at = Default::default();
         let reading = self.model.read_for_repairs(&mut self.world, at).unwrap();
         let upkeep = Upkeep {
             goal: Some(goal),
@@ -129,10 +133,12 @@ impl Script {
             maintenance: Maintenance::Off,
         };
         let mut names = Vec::new();
-        for repair in <Modelled>::repairs(&reading, upkeep).steps {
+        for repair in Shelled::<Modelled>::repairs(&reading, upkeep).steps {
             let step = &repair.planned.step;
             names.push(name(step));
-            let ran = self.model.run(&mut self.world, at, step, &reading);
+            let ran = self
+                .model
+                .run(&mut self.world, at, step, &reading, Answer::Arrives);
             ran.unwrap();
         }
         names
@@ -141,8 +147,13 @@ impl Script {
     /// Pursues a goal for up to a second, and repairs only a stopped server. Returns the steps, and
     /// why the goal was not reached.
     pub(crate) fn pursue(&mut self, node: u64, goal: &Goal) -> String {
-        let (at, aspect) = (self.model.cluster.at(node), Aspect::Role);
+        let (at, aspect) = (self.model.database.cluster.at(node), Aspect::Role);
         let (mut attempt, mut said, mut why) = (Attempt::new(aspect), Vec::new(), String::new());
+        let request = StoreRequest::Reach {
+            goal: goal.clone(),
+            aspect,
+        };
+        self.model.accept(&mut self.world, at, &request);
         for _ in 0..200 {
             self.pass(TICK);
             attempt.waited += Duration::from_millis(TICK.0);
@@ -151,24 +162,30 @@ impl Script {
                 said.extend(self.repair(node, goal));
                 continue;
             };
-            match <Modelled>::plan(&reading, goal, &attempt) {
+            match Shelled::<Modelled>::plan(&reading, goal, &attempt) {
                 Next::Take(planned) => {
                     let step = planned.step;
-                    let ran = self.model.run(&mut self.world, at, &step, &reading);
+                    let ran = self
+                        .model
+                        .run(&mut self.world, at, &step, &reading, Answer::Arrives);
                     ran.unwrap();
                     said.push(name(&step));
                     attempt.taken.push(step);
                     attempt.since_step = Default::default();
                 }
                 Next::Reached(_) => {
-                    let goal = goal.clone();
-                    let request = StoreRequest::Reach { goal, aspect };
-                    self.model.fulfilled(at, &request, Some(&reading));
+                    self.model
+                        .concluded(&mut self.world, at, &request, Ok(Some(&reading)));
                     return said.join(" ");
                 }
                 Next::Wait(_) | Next::CloseIntent => {}
                 Next::NotYet(what) => (attempt, why) = (Attempt::new(aspect), what),
-                Next::Blocked(why) => return format!("{}; blocked: {why}", said.join(" ")),
+                Next::Blocked(why) => {
+                    let failure = Failure::Halted(Halt::Blocked(why.clone()));
+                    self.model
+                        .concluded(&mut self.world, at, &request, Err(&failure));
+                    return format!("{}; blocked: {why}", said.join(" "));
+                }
             }
         }
         format!("{}; not yet: {why}", said.join(" "))

@@ -1,6 +1,7 @@
 //! The real plan under random faults. `cargo xtask simulate --store postgres` runs more seeds.
 
 use tenure_agent::driver::rejoin::SavedWrites;
+use tenure_simulated_drivers::Shelled;
 use tenure_world::faults::{RealPlan, check, further_seeds, seeds};
 use tenure_world::store::Flavor;
 use tenure_world::world::driver_of;
@@ -10,7 +11,7 @@ use crate::facts::{Reading, ServerState};
 
 const POSTGRES: RealPlan = RealPlan {
     flavor: Flavor::Sql,
-    driver: driver_of::<Modelled>,
+    driver: driver_of::<Shelled<Modelled>>,
     name: "postgres",
     shapes: include_str!("../../../../../tests/simulations/world/shapes-postgres.txt"),
     steps: &[
@@ -49,7 +50,7 @@ fn further_seeds_break_nothing_and_take_the_usual_steps() {
 /// Runs seeds until one finds the flaw.
 fn check_with<F: Flaw>() {
     let flawed = RealPlan {
-        driver: driver_of::<Modelled<F>>,
+        driver: driver_of::<Shelled<Modelled<F>>>,
         ..POSTGRES
     };
     check(Box::new(1..100), Some(flawed));

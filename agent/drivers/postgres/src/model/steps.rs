@@ -2,6 +2,7 @@
 //! The checks compare the world's logs, so they also find a comparison that the timelines mislead.
 
 use tenure_agent::driver::rejoin::SavedWrites;
+use tenure_agent::driver::shell::Tasks as _;
 use tenure_client::store::StoreError;
 use tenure_core::failover::store::RequestError;
 use tenure_core::values::{Endpoint, Millis, Moment};
@@ -184,8 +185,6 @@ impl Cluster {
         if instance.tasks.is_empty() || !world.runs(node) {
             return;
         }
-        let jobs = &instance.memory.known().jobs;
-        instance.tasks.retain(|job, _| jobs.is_running(*job));
         let due = instance.tasks.extract_if(.., |_, task| now >= task.ends);
         for (job, task) in Vec::from_iter(due) {
             let result = self.end_job(world, node, &task.step);
@@ -193,8 +192,8 @@ impl Cluster {
             let result = result.map_err(|what| StoreError::Stalled {
                 what: what.to_owned(),
             });
-            let memory = &mut self.instance(node).memory;
-            memory.jobs_ended(vec![(job, result)], now);
+            let instance = self.instance(node);
+            instance.remember(|memory, now| memory.jobs_ended(vec![(job, result)], now));
         }
     }
 

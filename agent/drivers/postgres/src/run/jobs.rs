@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_agent::driver::process::program::{CommandSpec, run};
+use tenure_agent::driver::shell::DriverMemory as _;
 use tenure_agent::driver::{DriverFuture, LongStep};
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::values::Endpoint;
@@ -155,7 +156,7 @@ impl Postgres {
         let size = facts.map(|facts| facts.own.server.segment_size);
         Some(match step {
             Step::Start => {
-                let is_ours = self.memory.notes().is_start_due || settings.helper.is_none();
+                let is_ours = self.shell.memory().notes().is_start_due || settings.helper.is_none();
                 let after = if is_ours {
                     StartAfter::Any
                 } else {
@@ -164,7 +165,7 @@ impl Postgres {
                 Box::pin(start(settings, host, after, access))
             }
             Step::EndRecovery(timeline) => {
-                done(end_recovery(host, *timeline, self.journal.flush(), access))
+                done(end_recovery(host, *timeline, self.shell.flush(), access))
             }
             Step::Checkpoint => done(send_alone(own, sql::checkpoint(), access)),
             Step::CheckpointPrimary(primary) => {
@@ -187,7 +188,7 @@ impl Postgres {
                 })
             }
             Step::Rewind(..) | Step::Fetch(..) | Step::Swap(..) => {
-                let (task, noted) = (self.replacing_task(step)?, self.journal.flush());
+                let (task, noted) = (self.replacing_task(step)?, self.shell.flush());
                 done(async move {
                     // An agent that starts after a crash must know that the files may be damaged.
                     noted.await?;
@@ -217,8 +218,8 @@ impl Postgres {
     }
 
     fn replacing_task(&self, step: &Step) -> Option<Task> {
-        let passfile = self.memory.notes().layout.as_ref()?.passfile();
-        let former = self.memory.notes().former_link();
+        let passfile = self.shell.memory().notes().layout.as_ref()?.passfile();
+        let former = self.shell.memory().notes().former_link();
         let source = |primary| self.settings.conninfo(primary, &passfile, former);
         if let Step::Rewind(_, link, _) = step {
             let (source, settings) = (

@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use tenure_agent::driver::former_primary::Deposal;
 use tenure_agent::driver::net::ConnectionError;
-use tenure_client::store::{FenceResult, StoreError, WriteAccess};
-use tenure_core::failover::store::FenceKind;
+use tenure_agent::driver::shell::DriverMemory as _;
+use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::values::Endpoint;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::connection::{Connection, Connector, Error, Session};
+use crate::facts::Facts;
 use crate::facts::names::{StandbyList, slot_of};
 use crate::facts::snapshot::{Setting, Values};
 use crate::facts::wal::Lsn;
-use crate::facts::{Facts, Reading};
 use crate::host::{Host, Task};
 use crate::memory::{FenceOrder, Stopped};
 use crate::plan::{SlotOrder, Step};
@@ -149,11 +149,9 @@ impl Postgres {
     pub(crate) async fn run_step(
         &mut self,
         step: &Step,
-        reading: &Reading,
+        facts: Option<&Facts>,
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
-        let facts = reading.facts();
-        self.remember(|memory, now| memory.before_step(step, facts, now));
         match step {
             Step::Stop => drop(self.stop(None, access).await?),
             Step::WritePassfile => {
@@ -189,12 +187,11 @@ impl Postgres {
                 sent.map_err(|why| why.about(&self.connector.endpoint, &step.to_string()))?;
             }
         }
-        self.remember(|memory, now| memory.after_step(step, facts, now));
         Ok(())
     }
 
     pub(crate) fn host(&self) -> Host {
-        Host::new(&self.settings, self.memory.notes())
+        Host::new(&self.settings, self.shell.memory().notes())
     }
 
     /// A step goes to the process from which its facts were read, or to none.
@@ -283,12 +280,13 @@ impl Postgres {
     }
 
     fn depose(&mut self, former: &Endpoint, access: &WriteAccess) {
-        let deposer = &mut self.supervisor.deposer;
+        let memory = self.shell.memory();
+        let deposal = Deposal::new(former.clone(), memory.run_number());
+        let (connector, own) = (self.connector.to(former), memory.history().cloned());
+        let deposer = &mut self.shell.supervisor().deposer;
         if deposer.due().as_ref() == Some(former) {
             return deposer.retry(access);
         }
-        let deposal = Deposal::new(former.clone(), self.memory.notes().runs.number());
-        let (connector, own) = (self.connector.to(former), self.memory.history().cloned());
         deposer.begin(
             deposal,
             move || depose::Former::new(connector.clone(), own.clone()),
@@ -307,12 +305,10 @@ impl Postgres {
 
     pub(crate) async fn fence_server(
         &mut self,
-        kind: FenceKind,
+        order: FenceOrder,
         access: &WriteAccess,
-    ) -> Result<FenceResult, StoreError> {
-        let stalled = self.supervisor.probe().status().stalled;
-        let orderly = match self.remember(|memory, now| memory.before_fence(kind, stalled, now)) {
-            FenceOrder::ReadBack => return Ok(FenceResult::ReadBack),
+    ) -> Result<Stopped, StoreError> {
+        let orderly = match order {
             FenceOrder::Stop => None,
             FenceOrder::ShutDown(within) => Some(within),
         };
@@ -321,9 +317,6 @@ impl Postgres {
             let _has_its_own_limit =
                 timeout(BEFORE_SHUTDOWN, own.connection.change(&ending, access)).await;
         }
-        let stopped = self.stop(orderly, access).await?;
-        Ok(FenceResult::At(
-            self.remember(|memory, now| memory.fenced(stopped, now)),
-        ))
+        self.stop(orderly, access).await
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::health::ProbeStatus;
+use tenure_agent::driver::shell::DriverMemory as _;
 use tenure_client::store::warn;
 use tenure_core::failover::Presence;
 use tenure_core::failover::store::Observation;

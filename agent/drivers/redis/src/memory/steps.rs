@@ -22,7 +22,7 @@ impl Memory {
     /// works elsewhere, or in a task of its own.
     ///
     /// The notes come before the commands, because those may take effect without an answer.
-    pub(crate) fn begin_step(&mut self, step: &Step, facts: &Facts, now: Moment) -> Change {
+    pub(super) fn begin_step(&mut self, step: &Step, facts: &Facts, now: Moment) -> Change {
         let max_lag_s = self.settings.max_lag_s;
         match step {
             Step::Promote { epoch, acks } => self.promote(*epoch, *acks, facts, now),
@@ -90,7 +90,7 @@ impl Memory {
     }
 
     /// Notes that Redis has confirmed the commands of a step.
-    pub(crate) fn finish_step(&mut self, step: &Step, now: Moment) {
+    pub(super) fn finish_step(&mut self, step: &Step, now: Moment) {
         match step {
             Step::Pause(_) | Step::Unpause | Step::Attach { .. } => self.paused = None,
             Step::Fence => self.finish_fence(FenceKind::Full, now),
@@ -118,7 +118,7 @@ impl Memory {
     }
 
     /// Notes that the start program runs. The new process must take no writes before a promotion.
-    pub(crate) fn note_start(&mut self) {
+    pub(super) fn note_start(&mut self) {
         self.has_just_started = true;
         self.notes.runs.demand_fence();
     }

@@ -4,12 +4,14 @@ use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::health::ProbeStatus;
 use tenure_agent::driver::runs::RunRecord;
 use tenure_agent::driver::settings::OnDiverged;
+use tenure_agent::driver::shell::DriverMemory as _;
 use tenure_client::store::{Purpose, StoreError};
 use tenure_core::failover::store::{Acks, PrimaryGoal, ReplicaKind};
 use tenure_core::values::NodeId;
 
 use super::*;
 use crate::facts::answers::{Answers, Background, Findings, Question, Reply};
+use crate::facts::info::Replication;
 use crate::facts::notes::{Followed, Role};
 use crate::facts::status::Status;
 use crate::plan::Step;
@@ -108,7 +110,7 @@ fn promoted() -> Memory {
         members: [(NodeId(2), endpoint("other"))].into(),
         pause: None,
     });
-    memory.accept(&goal, Aspect::Members);
+    memory.note_goal(&goal, Aspect::Members);
     memory
 }
 
@@ -185,6 +187,9 @@ fn a_test_write_that_waits_in_the_agents_own_pause_is_no_stall() {
         (START.after(Millis(5_000)), Millis(300)),
     ] {
         let facts = memory.interpret(Purpose::Observation, stalled.clone(), now);
-        assert_eq!(memory.report(&facts.unwrap(), now).stalled, expected);
+        assert_eq!(
+            memory.report_running(&facts.unwrap(), now).stalled,
+            expected
+        );
     }
 }

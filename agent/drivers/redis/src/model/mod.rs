@@ -20,28 +20,29 @@ mod simulation;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tenure_agent::driver::former_primary::Deposal;
 use tenure_agent::driver::process::StartFacts;
 use tenure_agent::driver::settings::OnDiverged;
-use tenure_client::store::Purpose;
+use tenure_agent::driver::shell::{self, DriverMemory as _, Shell, Tasks as _};
+use tenure_client::store::{Purpose, StoreError};
 use tenure_core::failover::Presence;
 use tenure_core::failover::store::{
-    Aspect, Attempt, FenceKind, Goal, Intent, Next, Observation, Observed, Repairs, RequestError,
-    StoreRequest, Upkeep,
+    Aspect, FenceKind, Goal, Intent, Observation, RequestError, StoreRequest,
 };
 use tenure_core::records::Health;
 use tenure_core::values::{Millis, Moment, Position};
-use tenure_world::store::Store;
+use tenure_simulated_drivers::{ModelledDatabase, SimulatedHost};
+use tenure_world::store::Process;
 use tenure_world::world::World;
-use tenure_world::world::model::{At, Model, refused};
+use tenure_world::world::model::{At, refused};
 
-use crate::commands;
+use crate::commands::{self, Change};
 use crate::facts::answers::Silence;
+use crate::facts::info::Replication;
 use crate::facts::notes::{Fork, Notes};
 use crate::facts::tail::{DataMatch, DataPair, Tail};
-use crate::facts::{Facts, Found, PlanSettings};
+use crate::facts::{Found, PlanSettings};
 use crate::memory::{Effect, Memory};
-use crate::plan::{self, Step};
+use crate::plan::Step;
 use server::{Following, MAX_LAG, Server, address, endpoint, store_of};
 
 /// How often an instance is read while nothing changes but the length of its log. The driver is not
@@ -59,7 +60,7 @@ struct RedisModel {
 #[derive(Clone)]
 struct Instance {
     server: Server,
-    memory: Memory,
+    shell: Shell<Memory, SimulatedHost>,
     tasks: Tasks,
     /// None after a step.
     latest: Option<Reading>,
@@ -77,33 +78,14 @@ struct Instance {
 #[derive(Clone, Default)]
 struct Tasks {
     is_probing: bool,
-    fenced_at: Moment,
     saving: Option<Save>,
     compared: Option<(DataPair, DataMatch)>,
-    deposing: Option<Deposing>,
+    /// The replication id of the epoch whose primary the deposal fences.
+    deposed_history: String,
+    /// Whether the primary still has the account with which the prepared step logs in.
+    has_login: Option<bool>,
     /// The replicas that have a login from this agent, and since when.
     loans: Vec<(At, Moment)>,
-}
-
-impl Tasks {
-    /// Ends a deposal as the supervisor of the process does.
-    fn hear(&mut self, request: impl FnOnce() -> StoreRequest) {
-        self.deposing
-            .take_if(|_| Deposal::is_ended_by_request(&request()));
-    }
-
-    fn saw(&mut self, seen: &Observation) {
-        self.deposing
-            .take_if(|deposing| deposing.deposal.is_ended_by_observation(seen));
-    }
-}
-
-/// A new primary's fence of the primary before.
-#[derive(Clone)]
-struct Deposing {
-    deposal: Deposal,
-    /// The replication id of the epoch that has ended.
-    history: String,
 }
 
 #[derive(Clone)]
@@ -120,6 +102,7 @@ struct Save {
 struct Reading {
     at: Moment,
     of: Outline,
+    was_probing: bool,
     /// The report after those repairs.
     seen: Option<Observation>,
 }
@@ -158,27 +141,6 @@ impl Outline {
     }
 }
 
-struct ModelFacts {
-    found: Found,
-    /// A fault of the world hides the position. Redis itself does that only while it loads its
-    /// data.
-    hides_position: bool,
-}
-
-impl ModelFacts {
-    fn new(facts: Facts, store: &Store) -> Self {
-        Self {
-            found: Found::Running(Box::new(facts)),
-            hides_position: store.is_mute,
-        }
-    }
-
-    fn running(&self) -> &Facts {
-        let facts = self.found.running();
-        facts.expect("the world calls a model only for a store that answers")
-    }
-}
-
 fn index(at: At) -> usize {
     usize::try_from(at.node - 1).expect("in range")
 }
@@ -186,41 +148,6 @@ fn index(at: At) -> usize {
 impl RedisModel {
     fn instance(&mut self, at: At) -> &mut Instance {
         &mut self.instances[index(at)]
-    }
-
-    fn read_for_observation(&mut self, world: &mut World, at: At) -> Facts {
-        let facts = self.read_for(world, at, Purpose::Observation);
-        facts.expect("only a reading for a goal fails")
-    }
-
-    /// The real report of a store that answers. `truth` is the world's observation, which has the
-    /// latest writes.
-    fn report(&mut self, world: &mut World, at: At, truth: &Observation) -> Observation {
-        let (now, store) = (world.now, store_of(world, at));
-        let instance = self.instance(at);
-        if let Some(reading) = instance.recent(world, at)
-            && !store.jammed
-            && let Some(mut seen) = reading.seen.clone()
-        {
-            if reading.of.length_at_rest.is_none() {
-                seen.position = truth.position.clone();
-                seen.facts.test_write = seen.facts.test_write.and(truth.facts.test_write);
-                seen.writes = instance.probe(store, now).writes;
-            }
-            return seen;
-        }
-        let facts = self.read_for_observation(world, at);
-        let instance = self.instance(at);
-        let was_probing = instance.tasks.is_probing;
-        let seen = instance.update(|memory| memory.report(&facts, now));
-        instance.tasks.saw(&seen);
-        instance.take_run_number(world, at, seen.run);
-        let are_repairs_planned = instance.recent(world, at).is_some();
-        let may_repeat = was_probing == instance.tasks.is_probing;
-        if let Some(reading) = instance.latest.as_mut().filter(|_| are_repairs_planned) {
-            reading.seen = may_repeat.then(|| seen.clone());
-        }
-        seen
     }
 
     /// The instance, after the model has caught up with what the world has done to it.
@@ -232,8 +159,8 @@ impl RedisModel {
     }
 }
 
-/// The memory of an agent that starts with these notes.
-fn memory_of(at: At, notes: Notes) -> Memory {
+/// The shell of an agent that starts with these notes.
+fn shell_of(at: At, notes: Notes) -> Shell<Memory, SimulatedHost> {
     let settings = PlanSettings {
         endpoint: endpoint(at),
         announced: address(at),
@@ -243,14 +170,33 @@ fn memory_of(at: At, notes: Notes) -> Memory {
         on_diverged: OnDiverged::SaveAndResync,
         save_dir: String::new(),
     };
-    Memory::new(settings, notes)
+    Shell::on(SimulatedHost::default(), Memory::new(settings, notes))
+}
+
+impl shell::Tasks for Instance {
+    type Memory = Memory;
+    type Host = SimulatedHost;
+
+    fn shell(&mut self) -> &mut Shell<Memory, SimulatedHost> {
+        &mut self.shell
+    }
+
+    fn carry_out(&mut self, effects: Vec<Effect>) {
+        for effect in effects {
+            match effect {
+                Effect::TurnProbe(epoch) => self.tasks.is_probing = epoch.is_some(),
+                Effect::ForgetTail => (self.tasks.saving, self.tasks.compared) = (None, None),
+                Effect::AimProbe { .. } | Effect::ResetProbe | Effect::WatchProcess => {}
+            }
+        }
+    }
 }
 
 impl Instance {
     fn new(at: At) -> Self {
         Self {
             server: Server::default(),
-            memory: memory_of(at, Notes::default()),
+            shell: shell_of(at, Notes::default()),
             tasks: Tasks::default(),
             latest: None,
             saved: BTreeSet::new(),
@@ -260,45 +206,29 @@ impl Instance {
         }
     }
 
-    /// Changes the memory, and carries out its effects.
-    fn update<T>(&mut self, change: impl FnOnce(&mut Memory) -> T) -> T {
-        let result = change(&mut self.memory);
-        for effect in self.memory.take_effects() {
-            match effect {
-                Effect::TurnProbe(epoch) => self.tasks.is_probing = epoch.is_some(),
-                Effect::ForgetTail => (self.tasks.saving, self.tasks.compared) = (None, None),
-                Effect::AimProbe { .. } | Effect::ResetProbe | Effect::WatchProcess => {}
-            }
-        }
-        result
-    }
-
     /// The latest observation, if it still holds.
     fn recent(&self, world: &World, at: At) -> Option<&Reading> {
         let reading = self.latest.as_ref()?;
         let holds = world.now.since(reading.at) < READ_EVERY
-            && self.memory.pause(world.now).is_none()
+            && self.shell.memory().pause(world.now).is_none()
             && reading.of == Outline::of(world, at);
         holds.then_some(reading)
     }
 
     /// Passes on the world's observation of a store that does not answer.
-    fn hear_silence(&mut self, mut seen: Observation) -> Observation {
+    fn hear_silence(&mut self, mut seen: Observation) -> Found {
         if seen.run != 0 {
-            seen.run = self.memory.run_number();
+            seen.run = self.shell.memory().run_number();
         }
-        self.tasks.saw(&seen);
-        let copy = Box::new(seen.clone());
         let silence = if seen.presence == Presence::Exited {
-            Silence::Exited(StartFacts::default(), copy)
+            Silence::Exited(StartFacts::default(), Box::new(seen))
         } else if seen.is_unseen() {
-            Silence::LockedOut(copy)
+            Silence::LockedOut(Box::new(seen))
         } else {
-            Silence::Unanswered(copy)
+            Silence::Unanswered(Box::new(seen))
         };
         self.latest = None;
-        self.update(|memory| memory.interpret_silence(silence));
-        seen
+        self.remember(|memory, _| memory.interpret_silence(silence))
     }
 
     /// Lets the world go on under the run number that the driver reports. The world raises its
@@ -378,11 +308,24 @@ impl Instance {
     }
 }
 
-impl Model for RedisModel {
-    type Facts = ModelFacts;
-    type Step = Step;
+fn is_silent(world: &World, at: At) -> bool {
+    let store = store_of(world, at);
+    store.process != Process::Running || store.unseen.is_some()
+}
 
-    const STEP_TIME: Millis = Millis(1);
+/// Adds the two faults of the world that no answer of Redis shows.
+fn add_faults(world: &mut World, at: At, truth: &Observation, seen: &mut Observation) {
+    if world.store_at(at).is_mute {
+        seen.position = Position::Unknown;
+    }
+    if truth.health == Health::Failing {
+        seen.health = Health::Failing;
+    }
+}
+
+impl ModelledDatabase for RedisModel {
+    type Memory = Memory;
+    type Driver = Instance;
 
     fn new(world: &World, service: usize) -> Self {
         let instance = |node| Instance::new(At { node, service });
@@ -392,63 +335,20 @@ impl Model for RedisModel {
         }
     }
 
-    fn read(
-        &mut self,
-        world: &mut World,
-        at: At,
-        goal: &Goal,
-        aspect: Aspect,
-    ) -> Result<ModelFacts, RequestError> {
-        let instance = self.current(world, at);
-        instance.server.maybe_drift(world, at);
+    fn driver_on(&mut self, node: u64) -> Option<&mut Instance> {
+        let service = self.service;
+        self.instances.get_mut(index(At { node, service }))
+    }
+
+    fn restart_driver(&mut self, at: At, notes: Notes) {
+        let instance = self.instance(at);
+        instance.shell = shell_of(at, notes);
+        instance.tasks = Tasks::default();
         instance.latest = None;
-        instance.tasks.hear(|| StoreRequest::Reach {
-            goal: goal.clone(),
-            aspect,
-        });
-        instance.update(|memory| memory.accept(goal, aspect));
-        let facts = self.read_for(world, at, Purpose::Goal(goal, aspect));
-        let facts = facts.map_err(|error| refused(&error.to_string()))?;
-        let (shown, run) = (
-            world.store_at(at).shown,
-            self.instance(at).memory.run_number(),
-        );
-        if goal.relies_on_data(aspect) && shown != run {
-            return Err(refused("the data are not those that were reported"));
-        }
-        Ok(ModelFacts::new(facts, world.store_at(at)))
     }
 
-    fn run_number(&self, _: &World, at: At, _: &ModelFacts) -> u64 {
-        self.instances[index(at)].memory.run_number()
-    }
-
-    fn plan(facts: &ModelFacts, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
-        let mut next = plan::plan(&facts.found, goal, attempt);
-        if let Next::Reached(proof) = &mut next
-            && facts.hides_position
-        {
-            proof.position = Position::Unknown;
-        }
-        next
-    }
-
-    fn before_step(&mut self, at: At, open_intent: Option<&Intent>) {
-        self.instance(at).has_open_intent = open_intent.is_some();
-    }
-
-    fn run(
-        &mut self,
-        world: &mut World,
-        at: At,
-        step: &Step,
-        facts: &ModelFacts,
-    ) -> Result<(), RequestError> {
-        let instance = self.current(world, at);
-        if !is_periodic(step) {
-            instance.latest = None;
-        }
-        self.take(world, at, step, facts.running())
+    fn catch_up(&mut self, world: &mut World, at: At) {
+        self.current(world, at);
     }
 
     fn tick(&mut self, world: &mut World) {
@@ -461,91 +361,152 @@ impl Model for RedisModel {
         }
     }
 
-    fn fence(&mut self, world: &mut World, at: At, kind: FenceKind) -> Position {
-        let instance = self.current(world, at);
+    fn read(
+        &mut self,
+        world: &mut World,
+        at: At,
+        purpose: Purpose<'_>,
+    ) -> Result<Found, RequestError> {
+        let (instance, now) = (self.instance(at), world.now);
+        if purpose != Purpose::Observation {
+            instance.server.maybe_drift(world, at);
+            instance.latest = None;
+        } else if is_silent(world, at) {
+            return Ok(instance.hear_silence(world.store_at(at).observe(now)));
+        }
+        let facts = self.read_for(world, at, purpose);
+        let facts = facts.map_err(|error| refused(&error.to_string()))?;
+        let run = self.instance(at).shell.memory().run_number();
+        if let Purpose::Goal(goal, aspect) = purpose
+            && goal.relies_on_data(aspect)
+            && world.store_at(at).shown != run
+        {
+            return Err(refused("the data are not those that were reported"));
+        }
+        Ok(Found::Running(Box::new(facts)))
+    }
+
+    fn prepare(
+        &mut self,
+        world: &mut World,
+        at: At,
+        step: &Step,
+        found: &Found,
+    ) -> Result<(), RequestError> {
+        if !is_periodic(step) {
+            self.instance(at).latest = None;
+        }
+        if let (Step::Attach { primary, .. }, Some(facts)) = (step, found.running()) {
+            let has_login = self.renew_login(world, at, primary, facts)?;
+            self.instance(at).tasks.has_login = Some(has_login);
+        }
+        Ok(())
+    }
+
+    fn take(
+        &mut self,
+        world: &mut World,
+        at: At,
+        step: &Step,
+        found: &Found,
+        change: Change,
+    ) -> Result<(), RequestError> {
+        let facts = found.running();
+        let facts = facts.expect("the world asks only for the steps of a store that answers");
+        let has_login = self.instance(at).tasks.has_login.take();
+        self.perform(world, at, step, &change, facts)?;
+        if let Some(has_login) = has_login {
+            world.store_at(at).lacks_login = !has_login;
+        }
+        Ok(())
+    }
+
+    fn fence(&mut self, world: &mut World, at: At, kind: FenceKind) -> Option<Replication> {
+        let instance = self.instance(at);
         instance.latest = None;
-        instance.tasks.hear(|| StoreRequest::Fence(kind));
-        instance.update(Memory::begin_fence);
         let fence = match kind {
             FenceKind::Full => commands::fence(MAX_LAG.into()),
             FenceKind::Switchover => commands::orderly_fence(MAX_LAG.into()),
         };
         instance.server.fence(world, at, &fence);
-        instance.tasks.fenced_at = world.now;
-        if world.store_at(at).is_mute {
-            return Position::Unknown;
-        }
-        let own = instance.server.replication(world, at);
-        instance.memory.position_at_fence(&own)
+        Some(instance.server.replication(world, at))
     }
 
-    fn read_for_repairs(&mut self, world: &mut World, at: At) -> Option<ModelFacts> {
+    fn complete(&mut self, world: &mut World, at: At, found: &Found, seen: &mut Observation) {
+        if found.running().is_none() {
+            return;
+        }
+        let (instance, now) = (self.instance(at), world.now);
+        instance.take_run_number(world, at, seen.run);
+        let are_repairs_planned = instance.recent(world, at).is_some();
+        if let Some(reading) = instance.latest.as_mut().filter(|_| are_repairs_planned) {
+            let is_probing = instance.tasks.is_probing;
+            let may_repeat = std::mem::replace(&mut reading.was_probing, is_probing) == is_probing;
+            reading.seen = may_repeat.then(|| seen.clone());
+        }
+        let truth = world.store_at(at).observe(now);
+        add_faults(world, at, &truth, seen);
+    }
+
+    fn concluded(&mut self, _: &World, at: At, request: &StoreRequest, error: Option<&StoreError>) {
+        let instance = self.instance(at);
+        instance.latest = None;
+        if let (StoreRequest::Reach { goal, aspect }, None) = (request, error) {
+            instance.check_reached(goal, *aspect);
+        }
+    }
+
+    /// Redis itself hides its position only while it loads its data.
+    fn hides_position(&self, world: &World, at: At) -> bool {
+        store_of(world, at).is_mute
+    }
+
+    fn see_open_intent(&mut self, at: At, open_intent: Option<&Intent>) {
+        self.instance(at).has_open_intent = open_intent.is_some();
+    }
+
+    fn is_worth_repairing(&mut self, world: &mut World, at: At) -> bool {
         self.end_loans(world, at);
         self.go_on_deposing(world, at);
         let instance = self.current(world, at);
         if instance.recent(world, at).is_some() {
-            return None;
+            return false;
         }
         instance.server.maybe_drift(world, at);
         instance.latest = Some(Reading {
             at: world.now,
             of: Outline::of(world, at),
+            was_probing: instance.tasks.is_probing,
             seen: None,
         });
-        let facts = self.read_for_observation(world, at);
-        Some(ModelFacts::new(facts, world.store_at(at)))
+        true
     }
 
-    fn repairs(facts: &ModelFacts, _: Upkeep<'_>) -> Repairs<Step> {
-        plan::repairs(&facts.found)
-    }
-
-    fn observe(&mut self, world: &mut World, at: At) -> Observation {
-        let now = world.now;
-        let instance = self.current(world, at);
+    fn observe_unread(&mut self, world: &mut World, at: At) -> Option<Observation> {
+        let (now, instance) = (world.now, self.current(world, at));
         let truth = world.store_at(at).observe(now);
-        if truth.presence != Presence::Running || truth.role == Observed::Nothing {
-            return instance.hear_silence(truth);
+        if is_silent(world, at) {
+            return None;
         }
         // The world observes during a request too. An agent does not, so it never reports a new
         // process before the repairs have fenced that.
-        if instance.memory.notes().runs.process() != Some(&instance.server.run) {
-            return Observation {
+        if instance.shell.memory().notes().runs.process() != Some(&instance.server.run) {
+            return Some(Observation {
                 presence: Presence::Running,
                 health: Health::Failing,
                 ..Observation::nothing()
-            };
+            });
         }
-        let mut seen = self.report(world, at, &truth);
-        // No answer of Redis shows these two faults of the world.
-        if world.store_at(at).is_mute {
-            seen.position = Position::Unknown;
+        let store = store_of(world, at);
+        let reading = instance.recent(world, at).filter(|_| !store.jammed)?;
+        let mut seen = reading.seen.clone()?;
+        if reading.of.length_at_rest.is_none() {
+            seen.position = truth.position.clone();
+            seen.facts.test_write = seen.facts.test_write.and(truth.facts.test_write);
+            seen.writes = instance.probe(store, now).writes;
         }
-        if truth.health == Health::Failing {
-            seen.health = Health::Failing;
-        }
-        seen
-    }
-
-    fn fulfilled(&mut self, at: At, request: &StoreRequest, facts: Option<&ModelFacts>) {
-        let instance = self.instance(at);
-        instance.latest = None;
-        match request {
-            StoreRequest::Fence(kind) => {
-                let now = instance.tasks.fenced_at;
-                instance.update(|memory| memory.finish_fence(*kind, now));
-            }
-            StoreRequest::Reach { goal, aspect } => instance.check_reached(goal, *aspect),
-            StoreRequest::Probe(_) | StoreRequest::Rebuild(_) => {}
-        }
-        instance.update(|memory| memory.fulfilled(request, facts.map(ModelFacts::running)));
-    }
-
-    fn agent_started(&mut self, at: At) {
-        let instance = self.instance(at);
-        instance.memory = memory_of(at, instance.memory.notes().clone());
-        instance.tasks = Tasks::default();
-        instance.latest = None;
+        add_faults(world, at, &truth, &mut seen);
+        Some(seen)
     }
 }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::health::ProbeStatus;
 use tenure_agent::driver::release::FoundSettings;
+use tenure_agent::driver::shell::Tasks as _;
 use tenure_client::store::{Purpose, StoreError};
 use tenure_core::failover::store::RequestError;
 use tenure_core::records::Health;
@@ -43,7 +44,7 @@ impl RedisModel {
         let instance = self.current(world, at);
         let first = match purpose {
             Purpose::Observation => {
-                let question = instance.memory.observation_question();
+                let question = instance.shell.memory().observation_question();
                 question.expect("the model has no start program")
             }
             Purpose::Goal(goal, aspect) => Memory::goal_question(goal, aspect),
@@ -55,13 +56,14 @@ impl RedisModel {
         }
         while let Some(question) = self
             .instance(at)
-            .memory
+            .shell
+            .memory()
             .next_question(purpose, &answers, now)
         {
             self.answer(world, at, question, &mut answers);
         }
         self.instance(at)
-            .update(|memory| memory.interpret(purpose, answers, now))
+            .remember(|memory, now| memory.interpret(purpose, answers, now))
     }
 
     fn answer(&mut self, world: &mut World, at: At, question: Question, answers: &mut Answers) {
@@ -206,15 +208,10 @@ impl Instance {
             Some((key, output)) => LongStepState::Done { key, output },
             None => LongStepState::Idle,
         };
-        let deposing = self.tasks.deposing.as_ref();
-        let to_depose = deposing
-            .map(|deposing| &deposing.deposal)
-            .filter(|deposal| deposal.is_retry_due(world.now))
-            .map(|deposal| deposal.former().clone());
         Background {
             saving: self.saving(world.now),
             comparing,
-            to_depose,
+            to_depose: self.shell.host().deposal_due(),
             may_relink: self.tasks.loans.is_empty(),
             probe: self.probe(store_of(world, at), world.now),
         }

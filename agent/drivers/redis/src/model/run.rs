@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::former_primary::{Deposal, DeposalAction, FormerState};
+use tenure_agent::driver::shell::{DriverMemory as _, Tasks as _};
 use tenure_core::failover::store::RequestError;
 use tenure_core::values::{Endpoint, Millis, NodeId};
 use tenure_world::store::Process;
@@ -13,7 +14,7 @@ use tenure_world::world::{World, node_of};
 
 use super::read::reach;
 use super::server::{MAX_LAG, address, endpoint, node_at, store_of};
-use super::{Deposing, Instance, RedisModel, Save};
+use super::{Instance, RedisModel, Save};
 use crate::commands::{self, Change};
 use crate::facts::Facts;
 use crate::facts::account::account_of;
@@ -30,30 +31,7 @@ const LENT_FOR: Millis = Millis(2_000);
 const SAVE_TIMEOUT: Millis = Millis(500);
 
 impl RedisModel {
-    pub(super) fn take(
-        &mut self,
-        world: &mut World,
-        at: At,
-        step: &Step,
-        facts: &Facts,
-    ) -> Result<(), RequestError> {
-        let now = world.now;
-        let mut has_login = None;
-        if let Step::Attach { primary, .. } = step {
-            has_login = Some(self.renew_login(world, at, primary, facts)?);
-        }
-        let instance = self.instance(at);
-        let change = instance.update(|memory| memory.begin_step(step, facts, now));
-        self.perform(world, at, step, &change, facts)?;
-        if let Some(has_login) = has_login {
-            world.store_at(at).lacks_login = !has_login;
-        }
-        self.instance(at)
-            .update(|memory| memory.finish_step(step, now));
-        Ok(())
-    }
-
-    fn perform(
+    pub(super) fn perform(
         &mut self,
         world: &mut World,
         at: At,
@@ -66,10 +44,9 @@ impl RedisModel {
             Step::Promote { epoch, .. } => {
                 let promoted = instance.server.execute_promotion(world, at, change, *epoch);
                 if let Some(former) = facts.former_primary() {
-                    instance.tasks.deposing = Some(Deposing {
-                        deposal: Deposal::new(former.clone(), instance.memory.run_number()),
-                        history: facts.own.replication.track.history.clone(),
-                    });
+                    let run = instance.shell.memory().run_number();
+                    instance.shell.host_mut().deposal = Some(Deposal::new(former.clone(), run));
+                    instance.tasks.deposed_history = facts.own.replication.track.history.clone();
                     self.go_on_deposing(world, at);
                 }
                 promoted?;
@@ -89,14 +66,12 @@ impl RedisModel {
             }
             Step::Relink(away) => self.lend_logins(world, at, away, facts),
             Step::Depose(_) => {
-                if let Some(deposing) = &mut instance.tasks.deposing {
-                    deposing.deposal.retry(world.now);
-                }
+                instance.shell.host_mut().retry_deposal();
                 self.go_on_deposing(world, at);
             }
             Step::CreateBacklog => instance.server.create_backlog(store_of(world, at)),
             Step::DisconnectClients => {
-                instance.update(|memory| memory.note_disconnected(0, world.now));
+                instance.remember(|memory, now| memory.note_disconnected(0, now));
             }
             Step::Admit(_)
             | Step::Pause(_)
@@ -120,7 +95,7 @@ impl RedisModel {
     }
 
     /// Gives the replica the login of its account. Returns whether the primary still has that.
-    fn renew_login(
+    pub(super) fn renew_login(
         &mut self,
         world: &mut World,
         at: At,
@@ -143,10 +118,11 @@ impl RedisModel {
 
     /// Does what the real [`Deposal`] asks for, until it has to wait.
     pub(super) fn go_on_deposing(&mut self, world: &mut World, at: At) {
-        let Some(mut deposing) = self.instance(at).tasks.deposing.take() else {
+        let instance = self.instance(at);
+        let Some(mut deposal) = instance.shell.host_mut().deposal.take() else {
             return;
         };
-        let deposal = &mut deposing.deposal;
+        let history = instance.tasks.deposed_history.clone();
         let (node, now) = (node_of(deposal.former()).0, world.now);
         let there = At { node, ..at };
         loop {
@@ -156,7 +132,7 @@ impl RedisModel {
                 DeposalAction::Look(_) if world.sees(at, deposal.former()) => {
                     let server = &self.current(world, there).server;
                     let status = server.status(world, there, StatusQuestion::Observation);
-                    deposal.saw(status.as_former_primary(&deposing.history), now);
+                    deposal.saw(status.as_former_primary(&history), now);
                 }
                 DeposalAction::Look(_) if store_of(world, there).process == Process::Gone => {
                     deposal.saw(FormerState::Gone, now);
@@ -170,7 +146,7 @@ impl RedisModel {
                 }
             }
         }
-        self.instance(at).tasks.deposing = Some(deposing);
+        self.instance(at).shell.host_mut().deposal = Some(deposal);
     }
 
     fn lend_logins(&mut self, world: &mut World, at: At, away: &Members, facts: &Facts) {

@@ -1,6 +1,7 @@
 //! Runs the random faults of the model world with the real plan.
 //! `cargo xtask simulate --store redis` runs more seeds.
 
+use tenure_simulated_drivers::Shelled;
 use tenure_world::faults::{RealPlan, check, further_seeds, seeds};
 use tenure_world::store::Flavor;
 use tenure_world::world::driver_of;
@@ -9,7 +10,7 @@ use super::RedisModel;
 
 const REDIS: RealPlan = RealPlan {
     flavor: Flavor::Redis,
-    driver: driver_of::<RedisModel>,
+    driver: driver_of::<Shelled<RedisModel>>,
     name: "redis",
     shapes: "",
     steps: &[

@@ -20,6 +20,7 @@ use tenure_agent::driver::disk;
 use tenure_agent::driver::net::{ConnectionError, Denial, host_and_port};
 use tenure_agent::driver::process::StartFacts;
 use tenure_agent::driver::release::FoundSettings;
+use tenure_agent::driver::shell::DriverMemory as _;
 use tenure_client::store::{Purpose, StoreError, warn};
 use tenure_core::failover::Presence;
 use tenure_core::values::{Endpoint, Moment};
@@ -51,7 +52,7 @@ impl Redis {
         &mut self,
         question: Option<StatusQuestion>,
     ) -> Result<Answers, Silence> {
-        self.supervisor.probe();
+        self.shell.supervisor().probe();
         let Some(question) = question else {
             return Err(self.exited(StartFacts::default()));
         };
@@ -73,7 +74,7 @@ impl Redis {
                 Err(error) => return Err(self.unseen(error).await),
             }
         }
-        self.supervisor.note_running();
+        self.shell.supervisor().note_running();
         Ok(self.with_background(own))
     }
 
@@ -100,13 +101,13 @@ impl Redis {
     }
 
     /// Asks the further questions. The next reading retries one that fails.
-    pub(crate) async fn complete(
+    pub(crate) async fn ask_further(
         &mut self,
         purpose: Purpose<'_>,
         answers: &mut Answers,
         now: Moment,
     ) {
-        while let Some(question) = self.memory.next_question(purpose, answers, now) {
+        while let Some(question) = self.shell.memory().next_question(purpose, answers, now) {
             match question {
                 Question::Replicas => answers.replicas = self.read_replicas().await.into(),
                 Question::Primary(primary) => {
@@ -130,7 +131,7 @@ impl Redis {
                         service: &self.instance.service,
                         settings: &self.settings,
                         connections: &mut self.connections,
-                        readiness: &mut self.supervisor.readiness,
+                        readiness: &mut self.shell.supervisor().readiness,
                         test_writes: self.probe.sent.load(Ordering::Relaxed),
                     };
                     answers.findings = Some(self.checks.run(&order, subject).await);
@@ -154,9 +155,9 @@ impl Redis {
         let background = Background {
             saving: self.saving.state(),
             comparing: self.comparing.state(),
-            to_depose: self.supervisor.deposer.due(),
+            to_depose: self.shell.supervisor().deposer.due(),
             may_relink: self.relinking.is_due(&()),
-            probe: self.supervisor.probe().status(),
+            probe: self.shell.supervisor().probe().status(),
         };
         Answers::new(own, background)
     }
@@ -240,18 +241,19 @@ impl Redis {
     }
 
     fn exited(&mut self, start: StartFacts) -> Silence {
-        Silence::Exited(start, Box::new(self.supervisor.exited()))
+        Silence::Exited(start, Box::new(self.shell.supervisor().exited()))
     }
 
     /// What is known of the instance after a failed observation.
     async fn unseen(&mut self, error: ConnectionError) -> Silence {
         let error = self.connections.connector.explained(error).await;
         if error == ConnectionError::Refused
-            && let Some(start) = self.supervisor.note_refusal().await
+            && let Some(start) = self.shell.supervisor().note_refusal().await
         {
             return self.exited(start);
         }
-        let seen = Box::new(self.supervisor.unseen(self.memory.run_number(), &error));
+        let run = self.shell.memory().run_number();
+        let seen = Box::new(self.shell.supervisor().unseen(run, &error));
         if matches!(error, ConnectionError::Denied(_)) {
             return Silence::LockedOut(seen);
         }
@@ -261,7 +263,7 @@ impl Redis {
     /// The same after an answer that lacks something, for example because the agent has no right
     /// to it.
     async fn unread(&mut self, error: &AnswerError) -> Silence {
-        let (run, said) = (self.memory.run_number(), error.to_string());
+        let (run, said) = (self.shell.memory().run_number(), error.to_string());
         let refusal = error.refusal();
         let denial = if refusal.is_some_and(Refusal::is_too_many_clients) {
             Denial::Full(said)
@@ -272,11 +274,14 @@ impl Redis {
         } else if error.has_code(&["BUSY"]) {
             // A script gets the timeout of any long command. Redis only answers during it.
             let silence = ConnectionError::Timeout(self.connections.within);
-            let mut seen = self.supervisor.unseen(run, &silence);
+            let mut seen = self.shell.supervisor().unseen(run, &silence);
             warn(&mut seen, Some(SCRIPT_RUNS.to_owned()));
             return Silence::Unanswered(Box::new(seen));
         } else {
-            let seen = self.supervisor.unanswered(run, Presence::Running, &said);
+            let seen = self
+                .shell
+                .supervisor()
+                .unanswered(run, Presence::Running, &said);
             return Silence::Unanswered(Box::new(seen));
         };
         self.connections.log_out();

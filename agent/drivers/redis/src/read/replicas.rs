@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tenure_client::clock;
+use tenure_agent::driver::shell::DriverMemory as _;
 
 use crate::Redis;
 use crate::commands;
@@ -19,7 +19,7 @@ impl Redis {
     /// cancelled.
     pub(crate) async fn await_replicas(&mut self) {
         loop {
-            let paused = self.memory.pause(clock::now());
+            let paused = self.shell.memory().pause(self.shell.now());
             let Some(paused) = paused.filter(|paused| paused.pause.waits_for_replicas()) else {
                 return std::future::pending().await;
             };
@@ -35,7 +35,7 @@ impl Redis {
     }
 
     async fn lacks_replicas(&mut self) -> Option<bool> {
-        let (_, acks) = self.memory.notes().as_primary()?;
+        let (_, acks) = self.shell.memory().notes().as_primary()?;
         let replies = self
             .connections
             .peek(&commands::info("replication"))

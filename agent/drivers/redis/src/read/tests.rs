@@ -1,5 +1,6 @@
 //! Reading sends no write to a real Redis, and changes no file.
 
+use tenure_agent::driver::shell::Driven;
 use tenure_agent::driver::{InstanceAt, Journal};
 use tenure_client::store::{Acks, Aspect, Goal, PrimaryGoal, Purpose, Store};
 use tenure_core::values::{Endpoint, Epoch, Millis, NodeId, ServiceName};
@@ -64,7 +65,7 @@ fn endpoint(server: &Server) -> Endpoint {
 }
 
 /// A store that has given its instance this role before, and that could start it.
-fn store(server: &Server, role: Option<Role>) -> Redis {
+fn store(server: &Server, role: Option<Role>) -> Driven<Redis> {
     let instance = InstanceAt {
         service: ServiceName::new("redis-server").unwrap(),
         endpoint: endpoint(server),
@@ -77,11 +78,11 @@ fn store(server: &Server, role: Option<Role>) -> Redis {
     let settings = Settings::parse(&instance, table.parse().unwrap()).unwrap();
     let (mut journal, _) = Journal::open(&instance);
     journal.note(|notes: &mut crate::facts::notes::Notes| notes.role = role);
-    Redis::new(instance, settings, journal)
+    Driven::new(Redis::new(instance, settings, journal))
 }
 
 /// Reads for every purpose, twice, and reports.
-async fn read_everything(redis: &mut Redis, other: &Server) {
+async fn read_everything(redis: &mut Driven<Redis>, other: &Server) {
     let primary = Goal::Primary(PrimaryGoal {
         epoch: Epoch(1),
         acks: Acks::WaitFor(1),

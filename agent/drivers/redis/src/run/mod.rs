@@ -20,21 +20,20 @@ use tenure_agent::driver::former_primary::Deposal;
 use tenure_agent::driver::process::KillOrder;
 use tenure_agent::driver::rejoin::{prune_saved, saved_name};
 use tenure_agent::driver::settings::OnDiverged;
-use tenure_client::clock;
+use tenure_agent::driver::shell::{DriverMemory as _, Tasks as _};
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::failover::store::FenceKind;
-use tenure_core::values::{Endpoint, Epoch, Position};
+use tenure_core::values::{Endpoint, Epoch};
 
 use crate::Redis;
 use crate::commands::{self, Change};
 use crate::connection::answer::AnswerError;
 use crate::connection::connections::Connections;
 use crate::facts::account::account_of;
-use crate::facts::info::refused_writes;
+use crate::facts::info::{Replication, refused_writes};
 use crate::facts::notes::Fork;
 use crate::facts::tail::{DataPair, SaveOutcome, Tail};
-use crate::facts::{CLOSED, Facts, Found, MoreClients};
-use crate::memory::Memory;
+use crate::facts::{CLOSED, Facts, MoreClients};
 use crate::memory::report::COMPARING;
 use crate::plan::Step;
 use config_file::IncludeLine;
@@ -45,30 +44,9 @@ use tail::TailSpec;
 const SAVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Redis {
-    pub(crate) async fn take(
-        &mut self,
-        step: &Step,
-        found: &Found,
-        access: &WriteAccess,
-    ) -> Result<(), StoreError> {
-        if *step == Step::Start {
-            self.supervisor.start(access);
-            self.update(Memory::note_start);
-        }
-        // Every other step is planned from an answer of Redis.
-        let Some(facts) = found.running() else {
-            return Ok(());
-        };
-        let mut change = self.prepare(step, facts, access).await?;
-        change.push(self.update(|memory| memory.begin_step(step, facts, clock::now())));
-        self.perform(step, &change, facts, access).await?;
-        self.update(|memory| memory.finish_step(step, clock::now()));
-        Ok(())
-    }
-
     /// Does what a step needs elsewhere, before anything is noted of it. Returns the commands with
     /// which the step must begin.
-    async fn prepare(
+    pub(crate) async fn prepare_elsewhere(
         &mut self,
         step: &Step,
         facts: &Facts,
@@ -87,7 +65,7 @@ impl Redis {
     }
 
     /// Sends the step's commands, or begins its task.
-    async fn perform(
+    pub(crate) async fn perform(
         &mut self,
         step: &Step,
         change: &Change,
@@ -112,7 +90,7 @@ impl Redis {
             }
             Step::SaveTail(_) => {
                 // The change replaces the replication id that shows the fork.
-                self.journal.flush().await?;
+                self.shell.flush().await?;
                 self.apply(change, facts, access).await?;
             }
             Step::CreateBacklog => backlog::create(&mut self.connections, run, access).await?,
@@ -125,7 +103,7 @@ impl Redis {
                     relink::help(away, &self.connections, run, login, access)
                 });
             }
-            Step::Depose(_) => self.supervisor.deposer.retry(access),
+            Step::Depose(_) => self.shell.supervisor().deposer.retry(access),
             Step::Admit(_)
             | Step::Pause(_)
             | Step::Unpause
@@ -209,8 +187,11 @@ impl Redis {
             max_lag_s,
             open: None,
         };
-        let deposal = Deposal::new(former.clone(), self.memory.run_number());
-        self.supervisor.deposer.begin(deposal, connect, access);
+        let deposal = Deposal::new(former.clone(), self.shell.memory().run_number());
+        self.shell
+            .supervisor()
+            .deposer
+            .begin(deposal, connect, access);
     }
 
     /// Gives the replica's account at the primary a new password. Returns the commands that give
@@ -347,7 +328,7 @@ impl Redis {
         let answers = self.connections.execute(&change, access).await?;
         answers.all_done()?;
         let refused = refused_writes(&answers.text(2)?);
-        self.update(|memory| memory.note_disconnected(refused, clock::now()));
+        self.remember(|memory, now| memory.note_disconnected(refused, now));
         tracing::info!(
             "disconnected the former primary's clients, so that they reconnect to the new primary"
         );
@@ -369,12 +350,12 @@ impl Redis {
         }
     }
 
+    /// Returns the instance's answer to the fence. None if no process runs.
     pub(crate) async fn fence_or_kill(
         &mut self,
         kind: FenceKind,
         access: &WriteAccess,
-    ) -> Result<Position, StoreError> {
-        self.update(Memory::begin_fence);
+    ) -> Result<Option<Replication>, StoreError> {
         let fenced = match kind {
             FenceKind::Switchover => {
                 fence::orderly(&mut self.connections, &self.settings, access).await
@@ -382,16 +363,13 @@ impl Redis {
             FenceKind::Full => fence::whole(&mut self.connections, &self.settings, access).await,
         };
         match fenced {
-            Ok(Some(own)) => {
-                self.update(|memory| memory.finish_fence(kind, clock::now()));
-                Ok(self.memory.position_at_fence(&own))
-            }
-            Ok(None) => Ok(Position::Unknown),
+            Ok(own) => Ok(own),
             Err(failed) => {
-                self.supervisor
-                    .stop(failed, KillOrder::Last, access)
-                    .await?;
-                Ok(Position::Unknown)
+                let stopping = self
+                    .shell
+                    .supervisor()
+                    .stop(failed, KillOrder::Last, access);
+                stopping.await.map(|()| None)
             }
         }
     }

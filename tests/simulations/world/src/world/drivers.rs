@@ -5,7 +5,7 @@
 use super::{
     Event, World,
     checks::Fence,
-    model::{At, Model, OneStep, refused},
+    model::{Answer, At, Failure, Model, OneStep, refused},
     queue::Order,
 };
 use crate::store::Process;
@@ -120,42 +120,61 @@ impl<M: Model> Driver<M> {
         self.instance(at).core.set_maintenance(maintenance);
     }
 
-    fn fence(&mut self, world: &mut World, order: &Order, kind: FenceKind) -> Progress {
-        let at = order.at;
+    fn fence(&mut self, world: &mut World, at: At, kind: FenceKind) -> Result<Position, Failure> {
         let fate = world.fate(at);
         let obeys = world.store_at(at).refusal();
         if matches!(fate, Fate::Lost | Fate::Late) || obeys.is_err() {
             world.note_unfenced(at);
         }
         match (fate, obeys) {
-            (Fate::Lost, _) | (Fate::AnswerLost, Err(_)) => Progress::Unanswered,
-            (Fate::Late, _) => self.abandon(world, at, Sent::Fence(kind)),
-            (Fate::Answered, Err(why)) => Progress::Ended(Err(refused(why))),
-            (Fate::Answered | Fate::AnswerLost, Ok(())) => {
+            (Fate::Lost, _) | (Fate::AnswerLost, Err(_)) => Err(Failure::Unanswered),
+            (Fate::Late, _) => {
+                self.abandon(world, at, Sent::Fence(kind));
+                Err(Failure::Unanswered)
+            }
+            (Fate::Answered, Err(why)) => Err(Failure::Failed(refused(why))),
+            (Fate::AnswerLost, Ok(())) => {
                 world.store_at(at).abandoned = None;
-                let position = self.model.fence(world, at, kind);
-                if fate == Fate::AnswerLost {
-                    return Progress::Unanswered;
-                }
-                self.fulfilled(order, Proof::at(position), None)
+                self.model.fence(world, at, kind, Answer::IsLost);
+                Err(Failure::Unanswered)
+            }
+            (Fate::Answered, Ok(())) => {
+                world.store_at(at).abandoned = None;
+                Ok(self.model.fence(world, at, kind, Answer::Arrives))
             }
         }
     }
 
-    fn fulfilled(&mut self, order: &Order, proof: Proof, facts: Option<&M::Facts>) -> Progress {
-        self.model.fulfilled(order.at, &order.request, facts);
+    fn fulfilled(
+        &mut self,
+        world: &mut World,
+        order: &Order,
+        proof: Proof,
+        facts: Option<&M::Facts>,
+    ) -> Progress {
+        self.model
+            .concluded(world, order.at, &order.request, Ok(facts));
         let core = &mut self.instance(order.at).core;
         Progress::Ended(Ok(core.fulfilled(&order.request, proof)))
     }
 
-    fn abandon(&mut self, world: &mut World, at: At, sent: Sent<M>) -> Progress {
+    fn failed(&mut self, world: &mut World, order: &Order, failure: Failure) -> Progress {
+        self.model
+            .concluded(world, order.at, &order.request, Err(&failure));
+        match failure {
+            Failure::Halted(halt) => Progress::Ended(Err(RequestError::from(&halt))),
+            Failure::Failed(error) => Progress::Ended(Err(error)),
+            Failure::Unanswered => Progress::Unanswered,
+        }
+    }
+
+    fn abandon(&mut self, world: &mut World, at: At, sent: Sent<M>) {
         self.instance(at).abandoned = Some(sent);
         world.next_late += 1;
         let number = world.next_late;
         world.store_at(at).abandoned = Some(number);
         let delay = Millis(world.dice.below(LATE_MOST));
         world.later(delay, Event::Late { at, number });
-        Progress::Unanswered
     }
 
     /// Reads, plans and takes steps until the request has ended or must wait.
@@ -165,11 +184,11 @@ impl<M: Model> Driver<M> {
         order: &Order,
         goal: &Goal,
         pursuit: &mut Pursuit<M::Step>,
-    ) -> Progress {
+    ) -> Result<Progress, Failure> {
         let at = order.at;
         loop {
             if let Err(why) = world.store_at(at).refusal() {
-                return Progress::Ended(Err(refused(why)));
+                return Err(Failure::Failed(refused(why)));
             }
             // A frozen store is still read, as if it had frozen just after that. Its step then
             // comes late.
@@ -179,8 +198,8 @@ impl<M: Model> Driver<M> {
             }
             let facts = match self.model.read(world, at, goal, pursuit.aspect()) {
                 Ok(facts) => facts,
-                Err(_) if is_frozen => return Progress::Unanswered,
-                Err(error) => return Progress::Ended(Err(error)),
+                Err(_) if is_frozen => return Err(Failure::Unanswered),
+                Err(error) => return Err(Failure::Failed(error)),
             };
             let run = self.model.run_number(world, at, &facts);
             let turn = pursuit.turn(
@@ -191,35 +210,34 @@ impl<M: Model> Driver<M> {
                 world.loop_time(Millis(0)),
             );
             match turn {
-                Ok(Turn::Take(step)) => {
-                    if let Some(progress) = self.take(world, at, step, facts, pursuit) {
-                        return progress;
-                    }
-                }
-                _ if is_frozen => return Progress::Unanswered,
+                Ok(Turn::Take(step)) => match self.take(world, at, step, facts, pursuit)? {
+                    Millis(0) => {}
+                    step_time => return Ok(Progress::Pause(step_time)),
+                },
+                _ if is_frozen => return Err(Failure::Unanswered),
                 Ok(Turn::Reached(_))
                     if !pursuit.has_stepped() && world.fate(at) != Fate::Answered =>
                 {
-                    return Progress::Unanswered;
+                    return Err(Failure::Unanswered);
                 }
                 Ok(Turn::Reached(proof)) => {
                     world.check_same_process(order);
-                    return self.fulfilled(order, proof, Some(&facts));
+                    return Ok(self.fulfilled(world, order, proof, Some(&facts)));
                 }
                 Ok(Turn::ReadAgain(pause)) => {
-                    return Progress::Pause(Millis::from(pause).max(Millis(1)));
+                    return Ok(Progress::Pause(Millis::from(pause).max(Millis(1))));
                 }
                 Err(halt) => {
                     if matches!(halt, Halt::Withheld(_)) {
                         world.count("step withheld");
                     }
-                    return Progress::Ended(Err(RequestError::from(&halt)));
+                    return Err(Failure::Halted(halt));
                 }
             }
         }
     }
 
-    /// Takes a step. None if it is done at once.
+    /// Takes a step, and returns how long it takes.
     fn take(
         &mut self,
         world: &mut World,
@@ -227,31 +245,28 @@ impl<M: Model> Driver<M> {
         step: AdmittedStep<M::Step>,
         facts: M::Facts,
         pursuit: &mut Pursuit<M::Step>,
-    ) -> Option<Progress> {
+    ) -> Result<Millis, Failure> {
         Self::check_journalled(world, at, &step);
         let step_time = self.model.time_of(world, at, step.step());
         let silent = || StepOutcome::Silent("no answer".to_owned());
-        let (outcome, progress) = match world.fate(at) {
-            Fate::Lost => (silent(), Some(Progress::Unanswered)),
+        let (outcome, taken) = match world.fate(at) {
+            Fate::Lost => (silent(), Err(Failure::Unanswered)),
             Fate::Late => {
-                let sent = Sent::Step(step.step().clone(), Rc::new(facts));
-                (silent(), Some(self.abandon(world, at, sent)))
+                self.abandon(world, at, Sent::Step(step.step().clone(), Rc::new(facts)));
+                (silent(), Err(Failure::Unanswered))
             }
             Fate::AnswerLost => {
-                let _unheard = self.run(world, at, step.step(), &facts);
-                (silent(), Some(Progress::Unanswered))
+                let _unheard = self.run(world, at, step.step(), &facts, Answer::IsLost);
+                (silent(), Err(Failure::Unanswered))
             }
-            Fate::Answered => match self.run(world, at, step.step(), &facts) {
-                Ok(()) => {
-                    let pause = (step_time > Millis(0)).then_some(Progress::Pause(step_time));
-                    (StepOutcome::Done, pause)
-                }
-                Err(error) => (failed(&error), Some(Progress::Ended(Err(error)))),
+            Fate::Answered => match self.run(world, at, step.step(), &facts, Answer::Arrives) {
+                Ok(()) => (StepOutcome::Done, Ok(step_time)),
+                Err(error) => (failed(&error), Err(Failure::Failed(error))),
             },
         };
         let core = &mut self.instance(at).core;
         pursuit.took(core, step, &outcome, world.loop_time(step_time));
-        progress
+        taken
     }
 
     fn run(
@@ -260,6 +275,7 @@ impl<M: Model> Driver<M> {
         at: At,
         step: &M::Step,
         facts: &M::Facts,
+        answer: Answer,
     ) -> Result<(), RequestError> {
         if M::STEP_TIME > Millis(0) {
             let shown = format!("{step:?}");
@@ -270,7 +286,7 @@ impl<M: Model> Driver<M> {
         let instance = self.instances.get(&at.node);
         let open_intent = instance.and_then(|instance| instance.core.intents().open());
         self.model.before_step(at, open_intent);
-        self.model.run(world, at, step, facts)
+        self.model.run(world, at, step, facts, answer)
     }
 
     /// Promise 11. Only a step that calls itself destructive passes through the journal.
@@ -295,7 +311,7 @@ impl<M: Model> Driver<M> {
         while let Some(repair) = round.admit_next(&mut self.instance(at).core, now) {
             Self::check_journalled(world, at, &repair.step);
             let took_writes = world.store_at(at).is_open();
-            let ran = self.run(world, at, repair.step.step(), &facts);
+            let ran = self.run(world, at, repair.step.step(), &facts, Answer::Arrives);
             if world.store_at(at).is_open() && !took_writes {
                 world.broken(&format!("a repair let writes in at n{}", at.node));
             }
@@ -317,22 +333,28 @@ impl<M: Model> AnyDriver for Driver<M> {
         if order.only_run.is_some_and(|run| run != shown) {
             return Progress::Ended(Err(refused("restarted since the request was made")));
         }
-        match &order.request {
-            StoreRequest::Fence(kind) => self.fence(world, order, *kind),
-            StoreRequest::Probe(primary) => Progress::Ended(Ok(Proof {
-                sees_primary: Some(world.sees(order.at, primary)),
+        let at = order.at;
+        self.model.accept(world, at, &order.request);
+        let proven = match &order.request {
+            StoreRequest::Fence(kind) => self.fence(world, at, *kind).map(Proof::at),
+            StoreRequest::Probe(primary) => Ok(Proof {
+                sees_primary: Some(world.sees(at, primary)),
                 ..Proof::at(Position::Unknown)
-            })),
-            StoreRequest::Rebuild(epoch) => match self.model.rebuild(world, order.at, *epoch) {
-                Ok(()) => self.fulfilled(order, Proof::at(Position::Unknown), None),
-                Err(error) => Progress::Ended(Err(error)),
+            }),
+            StoreRequest::Rebuild(epoch) => match self.model.rebuild(world, at, *epoch) {
+                Ok(()) => Ok(Proof::at(Position::Unknown)),
+                Err(error) => Err(Failure::Failed(error)),
             },
             StoreRequest::Reach { aspect, .. } => {
-                self.follow_lifecycle(world, order.at);
+                self.follow_lifecycle(world, at);
                 let pursuit = Pursuit::new(*aspect, world.loop_time(Millis(0)));
-                self.instance(order.at).pursuit = Some(pursuit);
-                self.go_on(world, order)
+                self.instance(at).pursuit = Some(pursuit);
+                return self.go_on(world, order);
             }
+        };
+        match proven {
+            Ok(proof) => self.fulfilled(world, order, proof, None),
+            Err(failure) => self.failed(world, order, failure),
         }
     }
 
@@ -342,7 +364,8 @@ impl<M: Model> AnyDriver for Driver<M> {
         else {
             unreachable!("only a request for a goal pauses");
         };
-        match self.reach(world, order, goal, &mut pursuit) {
+        let reached = self.reach(world, order, goal, &mut pursuit);
+        match reached.unwrap_or_else(|failure| self.failed(world, order, failure)) {
             pause @ Progress::Pause(_) => {
                 self.instance(order.at).pursuit = Some(pursuit);
                 pause
@@ -356,8 +379,10 @@ impl<M: Model> AnyDriver for Driver<M> {
 
     fn act_late(&mut self, world: &mut World, at: At) {
         match self.instance(at).abandoned.take() {
-            Some(Sent::Step(step, facts)) => drop(self.run(world, at, &step, &facts)),
-            Some(Sent::Fence(kind)) => drop(self.model.fence(world, at, kind)),
+            Some(Sent::Step(step, facts)) => {
+                drop(self.run(world, at, &step, &facts, Answer::IsLost))
+            }
+            Some(Sent::Fence(kind)) => drop(self.model.fence(world, at, kind, Answer::IsLost)),
             None => {}
         }
     }

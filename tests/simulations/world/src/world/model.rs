@@ -8,7 +8,7 @@
 use super::World;
 use std::fmt::{Debug, Display};
 use tenure_core::failover::store::{
-    Aspect, Attempt, FenceKind, Goal, Intent, Next, Observation, Observed, Proof, Repairs,
+    Aspect, Attempt, FenceKind, Goal, Halt, Intent, Next, Observation, Observed, Proof, Repairs,
     RequestError, StoreRequest, Upkeep, in_one_step,
 };
 use tenure_core::values::{Epoch, Millis, Note, Position};
@@ -19,6 +19,24 @@ pub struct At {
     pub node: u64,
     /// The index of the service.
     pub service: usize,
+}
+
+/// What becomes of the answer to a step or a fence that takes effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Answer {
+    Arrives,
+    IsLost,
+}
+
+/// Why a request has proven nothing.
+#[derive(Debug, Clone)]
+pub enum Failure {
+    /// The loop has given up.
+    Halted(Halt),
+    /// The store has refused a reading or a step.
+    Failed(RequestError),
+    /// A step or its answer is lost or late.
+    Unanswered,
 }
 
 /// All instances of one service. It has the shape of the trait `Store`, without time and IO.
@@ -34,6 +52,9 @@ pub trait Model: Clone + 'static {
 
     /// The model of a service whose stores have just been set up.
     fn new(world: &World, service: usize) -> Self;
+
+    /// Hears that a request begins, in any state of the store's process.
+    fn accept(&mut self, _world: &mut World, _at: At, _request: &StoreRequest) {}
 
     /// Reads the facts for a goal.
     fn read(
@@ -63,6 +84,7 @@ pub trait Model: Clone + 'static {
         at: At,
         step: &Self::Step,
         facts: &Self::Facts,
+        answer: Answer,
     ) -> Result<(), RequestError>;
 
     /// How long this step will take, for a step that waits.
@@ -81,7 +103,7 @@ pub trait Model: Clone + 'static {
     fn tick(&mut self, _world: &mut World) {}
 
     /// Applies the fence.
-    fn fence(&mut self, world: &mut World, at: At, kind: FenceKind) -> Position {
+    fn fence(&mut self, world: &mut World, at: At, kind: FenceKind, _answer: Answer) -> Position {
         world.fence_store(at, kind)
     }
 
@@ -107,8 +129,15 @@ pub trait Model: Clone + 'static {
         world.store_at(at).observe(now)
     }
 
-    /// Hears that a request was fulfilled. A goal comes with the facts that proved it.
-    fn fulfilled(&mut self, _at: At, _request: &StoreRequest, _facts: Option<&Self::Facts>) {}
+    /// Hears that a request has ended. A goal that was reached comes with the facts that proved it.
+    fn concluded(
+        &mut self,
+        _world: &mut World,
+        _at: At,
+        _request: &StoreRequest,
+        _outcome: Result<Option<&Self::Facts>, &Failure>,
+    ) {
+    }
 
     /// Hears that the agent has started. It has forgotten all that is not in its journal.
     fn agent_started(&mut self, _at: At) {}
@@ -178,6 +207,7 @@ impl Model for OneStep {
         at: At,
         goal: &Goal,
         facts: &OneStepFacts,
+        _: Answer,
     ) -> Result<(), RequestError> {
         let now = world.now;
         match (goal, facts.aspect) {

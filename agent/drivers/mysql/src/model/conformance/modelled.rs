@@ -10,13 +10,14 @@ use tenure_core::failover::store::{
 };
 use tenure_core::records::Mode;
 use tenure_core::values::{Endpoint, Millis, Moment};
+use tenure_simulated_drivers::Shelled;
 use tenure_world::store::Flavor;
-use tenure_world::world::model::{Model, refused};
+use tenure_world::world::model::{Answer, Model, refused};
 use tenure_world::world::{Setup, World};
 
 use super::{Deployment, NODES};
+use crate::facts::Facts;
 use crate::facts::dialect::Dialect;
-use crate::facts::{Facts, Reading};
 use crate::model::Sql;
 use crate::model::replication::TICK;
 use crate::model::transactions::Transactions;
@@ -27,7 +28,7 @@ const ENDS_BY: Moment = Moment(600_000_000);
 
 pub(super) struct Modelled {
     world: World,
-    model: Sql,
+    model: Shelled<Sql>,
     steps: Vec<Step>,
     /// The journal of each node.
     intents: BTreeMap<u64, Intents>,
@@ -45,7 +46,7 @@ impl Modelled {
         let model = Sql::with(&world, 0, Transactions::new(dialect, 0), || Millis(10));
         Self {
             world,
-            model,
+            model: model.into(),
             steps: Vec::new(),
             intents: BTreeMap::new(),
         }
@@ -57,7 +58,7 @@ impl Modelled {
     }
 
     fn reach(&mut self, node: u64, goal: &Goal, aspect: Aspect) -> Result<Proof, RequestError> {
-        let at = self.model.at(node);
+        let at = self.model.database.at(node);
         let began = self.world.now;
         let mut stepped = began;
         let mut attempt = Attempt::new(aspect);
@@ -67,13 +68,18 @@ impl Modelled {
             attempt.since_step = Duration::from_millis(self.world.now.since(stepped).0);
             let intents = self.intents.entry(node).or_default();
             attempt.open_intent = intents.open().cloned();
-            match Sql::plan(&reading, goal, &attempt) {
+            match Shelled::<Sql>::plan(&reading, goal, &attempt) {
                 Next::Take(planned) => {
                     let admitted = planned.admit(Maintenance::Off, intents, self.world.wall());
                     admitted.expect("the model meets every precondition");
                     self.steps.push(planned.step.clone());
-                    self.model
-                        .run(&mut self.world, at, &planned.step, &reading)?;
+                    self.model.run(
+                        &mut self.world,
+                        at,
+                        &planned.step,
+                        &reading,
+                        Answer::Arrives,
+                    )?;
                     attempt.taken.push(planned.step);
                     stepped = self.world.now;
                 }
@@ -89,43 +95,54 @@ impl Modelled {
 
 impl Deployment for Modelled {
     fn endpoint(&self, node: u64) -> Endpoint {
-        self.model.instances[&node].endpoint.clone()
+        self.model.database.instances[&node].endpoint.clone()
     }
 
     async fn carry_out(&mut self, node: u64, request: StoreRequest) -> Result<Proof, RequestError> {
-        let at = self.model.at(node);
+        let at = self.model.database.at(node);
+        self.model.accept(&mut self.world, at, &request);
         let proof = match &request {
             StoreRequest::Reach { goal, aspect } => self.reach(node, goal, *aspect)?,
-            StoreRequest::Fence(kind) => Proof::at(self.model.fence(&mut self.world, at, *kind)),
+            StoreRequest::Fence(kind) => {
+                Proof::at(
+                    self.model
+                        .fence(&mut self.world, at, *kind, Answer::Arrives),
+                )
+            }
             StoreRequest::Probe(_) | StoreRequest::Rebuild(_) => {
                 unreachable!("the script has no such request")
             }
         };
-        self.model.fulfilled(at, &request, None);
+        self.model
+            .concluded(&mut self.world, at, &request, Ok(None));
         Ok(proof)
     }
 
     async fn observe(&mut self, node: u64) -> (Observation, Option<Facts>) {
-        let at = self.model.at(node);
+        let at = self.model.database.at(node);
         self.tick();
         if let Some(reading) = self.model.read_for_repairs(&mut self.world, at) {
             let upkeep = Upkeep {
                 open_intent: self.intents.get(&node).and_then(Intents::open),
                 ..Upkeep::default()
             };
-            for repair in Sql::repairs(&reading, upkeep).steps {
-                let ran = self
-                    .model
-                    .run(&mut self.world, at, &repair.planned.step, &reading);
+            for repair in Shelled::<Sql>::repairs(&reading, upkeep).steps {
+                let ran = self.model.run(
+                    &mut self.world,
+                    at,
+                    &repair.planned.step,
+                    &reading,
+                    Answer::Arrives,
+                );
                 ran.expect("the repair succeeds");
             }
         }
         let reading = self.model.read_for_repairs(&mut self.world, at);
         let seen = self.model.observe(&mut self.world, at);
-        match reading.as_deref() {
-            Some(Reading::Running(facts)) => (seen, Some(Facts::clone(facts))),
-            Some(_) | None => (seen, None),
-        }
+        (
+            seen,
+            reading.and_then(|reading| reading.facts.running().cloned()),
+        )
     }
 
     fn take_steps(&mut self) -> Vec<Step> {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tempfile::TempDir;
+use tenure_agent::driver::shell::Driven;
 use tenure_agent::driver::{InstanceAt, Journal};
 use tenure_client::store::{FenceResult, Purpose, Reconciler, Store, StoreError, WriteAccess};
 use tenure_core::failover::store::{
@@ -56,7 +57,7 @@ struct Record {
 
 /// The real driver, with a record.
 struct Recording {
-    store: Mysql,
+    store: Driven<Mysql>,
     record: Arc<Mutex<Record>>,
 }
 
@@ -70,7 +71,7 @@ impl Store for Recording {
     }
 
     fn plan(reading: &Reading, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
-        Mysql::plan(reading, goal, attempt)
+        Driven::<Mysql>::plan(reading, goal, attempt)
     }
 
     async fn run(
@@ -105,7 +106,7 @@ impl Store for Recording {
     }
 
     fn repairs(reading: &Reading, upkeep: Upkeep<'_>) -> Repairs<Step> {
-        Mysql::repairs(reading, upkeep)
+        Driven::<Mysql>::repairs(reading, upkeep)
     }
 
     async fn accept(&mut self, request: &mut StoreRequest) -> Result<(), StoreError> {
@@ -204,7 +205,7 @@ fn reconciler(address: SocketAddr, files: &Files, record: Arc<Mutex<Record>>) ->
     );
     let settings = Settings::parse(&instance, table.parse().unwrap()).unwrap();
     let (journal, intents) = Journal::open(&instance);
-    let store = Mysql::new(instance, settings, journal);
+    let store = Driven::new(Mysql::new(instance, settings, journal));
     Reconciler::new(Recording { store, record }).with_log(intents)
 }
 

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
+use tenure_client::store::Purpose;
 use tenure_core::failover::store::{
     Aspect, Attempt, Goal, Next, Proof, StepKind, StoreRequest, Upkeep,
 };
 use tenure_core::records::Mode;
 use tenure_core::values::Millis;
+use tenure_simulated_drivers::Shelled;
 use tenure_world::store::Flavor;
-use tenure_world::world::model::{At, Model as _};
+use tenure_world::world::model::{Answer, At, Model as _};
 use tenure_world::world::{Setup, World};
 
 use super::script::Act;
@@ -23,7 +25,7 @@ const OBSERVE_EVERY: Millis = Millis(40);
 
 pub(super) struct Modelled {
     world: World,
-    model: RedisModel,
+    model: Shelled<RedisModel>,
     /// The steps since the previous act.
     steps: Vec<(u64, Step)>,
     writes: u64,
@@ -44,7 +46,7 @@ impl Modelled {
             world.kill_server(node);
         }
         let mut started = Self {
-            model: RedisModel::new(&world, 0),
+            model: Shelled::new(&world, 0),
             world,
             steps: Vec::new(),
             writes: 0,
@@ -75,18 +77,24 @@ impl Modelled {
         self.settle();
         let seen = NODES.map(|node| {
             let steps = self.steps.iter().filter(|(of, _)| *of == node);
-            let facts = self.model.read_for_observation(&mut self.world, at(node));
+            let reading = self
+                .model
+                .read_for(&mut self.world, at(node), Purpose::Observation);
+            let facts = reading.unwrap().facts.running().unwrap().clone();
             (facts, steps.map(|(_, step)| step.clone()).collect())
         });
         Record::new(proof.as_ref().map(ProofSummary::of), &seen)
     }
 
     fn carry_out(&mut self, at: At, request: &StoreRequest) -> Option<Proof> {
+        self.model.accept(&mut self.world, at, request);
         match request {
             StoreRequest::Reach { goal, aspect } => self.reach(at, request, goal, *aspect),
             StoreRequest::Fence(kind) => {
-                let position = self.model.fence(&mut self.world, at, *kind);
-                self.model.fulfilled(at, request, None);
+                let position = self
+                    .model
+                    .fence(&mut self.world, at, *kind, Answer::Arrives);
+                self.model.concluded(&mut self.world, at, request, Ok(None));
                 Some(Proof::at(position))
             }
             StoreRequest::Probe(_) | StoreRequest::Rebuild(_) => {
@@ -105,7 +113,7 @@ impl Modelled {
         let mut attempt = Attempt::new(aspect);
         loop {
             let facts = self.model.read(&mut self.world, at, goal, aspect).ok()?;
-            match RedisModel::plan(&facts, goal, &attempt) {
+            match Shelled::<RedisModel>::plan(&facts, goal, &attempt) {
                 Next::Take(planned) => {
                     if let StepKind::Destructive(intent) = &planned.kind {
                         attempt.open_intent = Some(intent.clone());
@@ -113,13 +121,14 @@ impl Modelled {
                     self.steps.push((at.node, planned.step.clone()));
                     self.model.before_step(at, attempt.open_intent.as_ref());
                     self.model
-                        .run(&mut self.world, at, &planned.step, &facts)
+                        .run(&mut self.world, at, &planned.step, &facts, Answer::Arrives)
                         .ok()?;
                     attempt.taken.push(planned.step);
                     attempt.since_step = Duration::ZERO;
                 }
                 Next::Reached(proof) => {
-                    self.model.fulfilled(at, request, Some(&facts));
+                    self.model
+                        .concluded(&mut self.world, at, request, Ok(Some(&facts)));
                     return Some(proof);
                 }
                 Next::Wait(_) | Next::CloseIntent => {}
@@ -146,12 +155,12 @@ impl Modelled {
 
     fn observe(&mut self, at: At) {
         if let Some(facts) = self.model.read_for_repairs(&mut self.world, at) {
-            for repair in RedisModel::repairs(&facts, Upkeep::default()).steps {
+            for repair in Shelled::<RedisModel>::repairs(&facts, Upkeep::default()).steps {
                 let step = repair.planned.step;
                 // Each real server has its agent, so that none of them is lent a login.
                 if !matches!(step, Step::Relink(_)) {
                     self.model
-                        .run(&mut self.world, at, &step, &facts)
+                        .run(&mut self.world, at, &step, &facts, Answer::Arrives)
                         .expect("a repair works");
                     self.steps.push((at.node, step));
                 }

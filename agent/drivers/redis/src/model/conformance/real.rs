@@ -4,6 +4,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use tenure_agent::driver::shell::Driven;
 use tenure_agent::driver::{InstanceAt, Journal};
 use tenure_client::store::{
     Attempt, FenceKind, FenceResult, Goal, Next, Observation, Proof, Purpose, Reconciler, Repairs,
@@ -66,7 +67,7 @@ impl RealNode {
         let (journal, intents) = Journal::open(&instance);
         let recording = Arc::<Mutex<Recording>>::default();
         let recorded = Recorded {
-            redis: Redis::new(instance, settings, journal),
+            redis: Driven::new(Redis::new(instance, settings, journal)),
             recording: recording.clone(),
         };
         Self {
@@ -178,7 +179,7 @@ impl Real {
 
 /// The real driver, whose steps and observations are recorded.
 struct Recorded {
-    redis: Redis,
+    redis: Driven<Redis>,
     recording: Arc<Mutex<Recording>>,
 }
 
@@ -191,7 +192,7 @@ impl Store for Recorded {
     }
 
     fn plan(found: &Found, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
-        Redis::plan(found, goal, attempt)
+        Driven::<Redis>::plan(found, goal, attempt)
     }
 
     async fn run(
@@ -222,7 +223,7 @@ impl Store for Recorded {
     }
 
     fn repairs(found: &Found, upkeep: Upkeep<'_>) -> Repairs<Step> {
-        Redis::repairs(found, upkeep)
+        Driven::<Redis>::repairs(found, upkeep)
     }
 
     async fn accept(&mut self, request: &mut StoreRequest) -> Result<(), StoreError> {
