@@ -8,6 +8,7 @@
 #![allow(clippy::print_stdout, reason = "the outcomes are the result")]
 
 mod kinds;
+mod postgres;
 mod stores;
 mod trial;
 
@@ -15,6 +16,7 @@ use std::sync::Mutex;
 
 use testkit::failover::network::enter_new;
 use testkit::mariadb::{dialect::Dialect, server::Mariadb};
+use testkit::postgres::server::Postgres;
 use testkit::redis::Redis;
 
 use kinds::Breakage;
@@ -95,4 +97,10 @@ fn in_namespaces_on_mariadb() {
 #[ignore = "needs mysqld, ip and root"]
 fn in_namespaces_on_mysql() {
     each_is_named_or_harmless::<Mariadb>(Dialect::MySql);
+}
+
+#[test]
+#[ignore = "needs postgres, ip and root"]
+fn in_namespaces_on_postgres() {
+    each_is_named_or_harmless::<Postgres>(Dialect::default());
 }

@@ -9,6 +9,7 @@ mod forks;
 mod guard;
 mod members;
 mod modes;
+mod operators;
 mod patroni;
 mod reports;
 mod returns;

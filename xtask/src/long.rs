@@ -60,6 +60,7 @@ enum Store {
     Redis,
     Mariadb,
     Mysql,
+    Postgres,
 }
 
 impl Operators {
@@ -70,7 +71,7 @@ impl Operators {
     /// seed.
     pub fn run(&self) -> Result<(), Failure> {
         tools::ensure(Need::Tests)?;
-        for store in [Store::Redis, Store::Mariadb, Store::Mysql] {
+        for store in [Store::Redis, Store::Mariadb, Store::Mysql, Store::Postgres] {
             if self.only.is_none_or(|only| only == store) {
                 if store == Store::Mysql {
                     tools::ensure(Need::Mysql)?;
@@ -86,6 +87,7 @@ impl Operators {
             Store::Redis => "redis::operators::",
             Store::Mariadb => "on_mariadb::ordinary_acts",
             Store::Mysql => "on_mysql::ordinary_acts",
+            Store::Postgres => "postgres::operators::",
         };
         let command = tests_named(name).env("TENURE_OPERATORS_STEPS", self.steps.to_string());
         command.env("TENURE_OPERATORS_SEED", seed(self.seed))
@@ -168,6 +170,7 @@ impl Breakages {
             Some(Store::Redis) => "redis",
             Some(Store::Mariadb) => "mariadb",
             Some(Store::Mysql) => "mysql",
+            Some(Store::Postgres) => "postgres",
         };
         let command = tests_named(&format!("breakages::in_namespaces_on_{store}"))
             .env("TENURE_BREAKAGES", self.matching.clone())
