@@ -162,8 +162,8 @@ pub fn conclude<D: Database>(
     if outcome.is_ok() {
         database.shell().host.fulfilled(request);
     }
-    database.concluded(request, outcome.err());
     database.remember(|memory, now| memory.concluded(request, outcome, now));
+    database.concluded(request, outcome.err());
 }
 
 /// Says what the facts of an observation mean.

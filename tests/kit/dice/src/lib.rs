@@ -1,8 +1,8 @@
 //! Random choices that a seed repeats, for all tests and simulations.
 //!
-//! Regression tests name the seeds that once found a bug. If a seed gave other choices, those tests
-//! would still pass, but no longer reach the bug. So the generator is a named algorithm, and each
-//! choice is derived from its numbers here: `rand` may change its ranges in any new version.
+//! A failure is repeated by its seed, which also chooses the world of a stored list of faults. So
+//! the generator is a named algorithm, and each choice is derived from its numbers here: `rand` may
+//! change its ranges in any new version.
 
 use rand_xoshiro::SplitMix64;
 use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};

@@ -41,7 +41,7 @@ mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tenure_agent::driver::shell::Tasks as _;
+use tenure_agent::driver::shell::{DriverMemory as _, Tasks as _};
 use tenure_client::store::{Purpose, StoreError};
 use tenure_core::failover::store::{FenceKind, Observation, RequestError, StoreRequest};
 use tenure_core::records::Policy;
@@ -72,6 +72,8 @@ struct Sql {
     instances: BTreeMap<u64, Instance>,
     /// The number in the next `server_uuid`.
     next_author: u32,
+    /// A planted bug: the memory takes each failed request for one that needs an operator.
+    blocks_at_each_error: bool,
 }
 
 #[derive(Clone)]
@@ -121,6 +123,7 @@ impl Sql {
             transactions,
             instances,
             next_author: 100,
+            blocks_at_each_error: false,
         }
     }
 
@@ -261,6 +264,11 @@ impl ModelledDatabase for Sql {
     fn concluded(&mut self, _: &World, at: At, request: &StoreRequest, error: Option<&StoreError>) {
         if let (Some(goal), None) = (request.promotion(), error) {
             self.instance(at.node).promised_acks = goal.acks.replicas();
+        }
+        if let Some(error) = error.filter(|_| self.blocks_at_each_error) {
+            let blocked = StoreError::Blocked(error.to_string());
+            let driver = self.driver(at.node);
+            driver.remember(|memory, now| memory.concluded(request, Err(&blocked), now));
         }
     }
 

@@ -1,9 +1,9 @@
 //! The real plan under random faults. `cargo xtask simulate --store mysql` runs more seeds.
 
-use tenure_simulated_drivers::Shelled;
-use tenure_world::faults::{RealPlan, check, further_seeds, seeds};
+use tenure_simulated_drivers::{ModelledDatabase as _, Shelled};
+use tenure_world::faults::{RealPlan, check, further_seeds, replay, seeds};
 use tenure_world::store::Flavor;
-use tenure_world::world::driver_of;
+use tenure_world::world::{driver_of, driver_with};
 
 use super::Sql;
 
@@ -48,23 +48,29 @@ fn further_seeds_break_nothing_and_take_the_usual_steps() {
     check(further_seeds(), Some(MYSQL));
 }
 
-/// A change of the world or of the plan can take a seed away from its fault, so this does not
-/// replace a long run.
+const FAILED_REBUILD: &str = "
+seed 199
+8: node isolated (n1, the leader), then 4 ms
+9: node cut from the other nodes (n3, the leader), then 2071 ms
+10: replica rebuilt (the primary's node, the leader), then 1403 ms";
+
 #[test]
-#[ignore = "takes several seconds"]
-fn seeds_that_once_found_a_fault_pass() {
-    // rustfmt would pull each comment up beside the seed before it.
-    #[rustfmt::skip]
-    let seeds = [
-        // After a failover, a replica that had discarded its relay log counted as restarted for
-        // half a second.
-        72,
-        // A clone that failed before the next reading was taken for a reset of the GTIDs.
-        164,
-        // Two stuck instances replaced each other every few milliseconds.
-        7_992,
-        // A primary that served was said to fail.
-        24_862,
-    ];
-    check(Box::new(seeds.into_iter()), Some(MYSQL));
+fn a_rebuild_that_fails_at_first_ends_well() {
+    replay(FAILED_REBUILD, Some(MYSQL));
+}
+
+/// Such an instance reports itself as failing for a minute after each attempt.
+#[test]
+#[should_panic(expected = "is not recovered")]
+fn an_error_path_that_blocks_at_each_failed_request_is_found() {
+    let flawed = RealPlan {
+        driver: |world, service| {
+            driver_with(Shelled::from(Sql {
+                blocks_at_each_error: true,
+                ..Sql::new(world, service)
+            }))
+        },
+        ..MYSQL
+    };
+    replay(FAILED_REBUILD, Some(flawed));
 }

@@ -231,6 +231,32 @@ pub fn check(mut seeds: Seeds, real: Option<RealPlan>) -> Outages {
     tally.outages
 }
 
+/// Runs lists of faults that once broke a promise, and panics if one does so again. A seed would
+/// draw other faults after each change of their table.
+///
+/// Each list is a paragraph: comments after `#`, `seed N` for the world, and the faults as a failure
+/// prints them.
+pub fn replay(lists: &str, real: Option<RealPlan>) {
+    for list in lists.trim().split("\n\n") {
+        let mut lines = list.lines().filter(|line| !line.starts_with('#'));
+        let seed = lines
+            .next()
+            .and_then(|line| line.strip_prefix("seed ")?.parse().ok());
+        let step = |line| plan::Step::parse(line).unwrap_or_else(|| panic!("no fault: {line}"));
+        let plan = Plan {
+            seed: seed.unwrap_or_else(|| panic!("no seed in:\n{list}")),
+            steps: lines.map(step).collect(),
+            real,
+        };
+        if let Err(finding) = keep_quiet(|| run(&plan, &trace(), true, &mut Tally::default())) {
+            panic!(
+                "{}\n{list}\nstep {}: {}",
+                finding.picture, finding.step, finding.what
+            );
+        }
+    }
+}
+
 /// Whether the environment leaves the seeds and their faults as they are fixed in the tests.
 /// `cargo xtask verify planted` does not, so that a bug is never found by a mere change of figures.
 pub fn is_fixed_run() -> bool {

@@ -36,11 +36,32 @@ impl std::fmt::Display for Step {
         };
         write!(
             f,
-            "{}: {} ({node}, {server}), then {}",
+            "{}: {} ({node}, {server}), then {} ms",
             self.number,
             self.kind().1,
-            self.span
+            self.span.0
         )
+    }
+}
+
+impl Step {
+    /// Reads a step as it is displayed.
+    pub fn parse(line: &str) -> Option<Self> {
+        let (number, rest) = line.trim().split_once(": ")?;
+        let (name, rest) = rest.rsplit_once(" (")?;
+        let (places, span) = rest.split_once("), then ")?;
+        let (node, server) = places.split_once(", ")?;
+        let place = |text: &str, by_role, letter| match text == by_role {
+            true => Some(0),
+            false => text.strip_prefix(letter)?.parse().ok(),
+        };
+        Some(Self {
+            number: number.parse().ok()?,
+            kind: FAULTS.iter().position(|(_, known, _)| *known == name)?,
+            node: place(node, "the primary's node", 'n')?,
+            server: place(server, "the leader", 's')?,
+            span: Millis(span.strip_suffix(" ms")?.parse().ok()?),
+        })
     }
 }
 
@@ -127,4 +148,12 @@ pub fn befall(world: &mut World, step: &Step) {
     let (_, what, happen) = step.kind();
     world.note(&format!("FAULT {what}: n{node}, s{server}"));
     happen(world, node, server);
+}
+
+#[test]
+fn each_step_is_read_back_as_it_is_displayed() {
+    for step in Plan::new(1, 2_000, 5).steps {
+        let read = Step::parse(&step.to_string());
+        assert_eq!(format!("{read:?}"), format!("{:?}", Some(step)));
+    }
 }

@@ -31,8 +31,13 @@ pub type MakeDriver = fn(&World, usize) -> Box<dyn AnyDriver>;
 
 /// The [`MakeDriver`] of a model.
 pub fn driver_of<M: Model>(world: &World, service: usize) -> Box<dyn AnyDriver> {
+    driver_with(M::new(world, service))
+}
+
+/// The driver of a model that a test has prepared.
+pub fn driver_with<M: Model>(model: M) -> Box<dyn AnyDriver> {
     Box::new(Driver {
-        model: M::new(world, service),
+        model,
         instances: BTreeMap::new(),
     })
 }

@@ -24,7 +24,7 @@ mod setup;
 mod stores;
 mod watching;
 
-pub use drivers::{MakeDriver, ONE_STEP, driver_of};
+pub use drivers::{MakeDriver, ONE_STEP, driver_of, driver_with};
 pub use log::Stall;
 pub use network::{Place, Weather};
 pub use outages::{Outages, Share};
