@@ -5,6 +5,8 @@
 pub mod disk_probe;
 pub mod durable;
 pub mod file_lock;
+#[cfg(feature = "frame")]
+pub mod frame;
 pub mod pinned;
 #[cfg(feature = "program")]
 pub mod program;

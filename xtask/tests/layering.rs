@@ -17,7 +17,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("proto/identity", &["core", "host", GARBLE]),
     ("proto", &["core", "proto/identity", GARBLE]),
     ("proto/generate", &[]),
-    ("storage", &["core", DICE, GARBLE]),
+    ("storage", &["core", "host", DICE, GARBLE]),
     (
         "server",
         &[
@@ -112,7 +112,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     (SIMULATED_DRIVERS, &["core", "client", "agent", WORLD]),
     ("tests/simulations/models", &["core"]),
     (DICE, &[]),
-    (VIRTUAL_TIME, &["proto", "storage"]),
+    (VIRTUAL_TIME, &["proto", "storage", DICE]),
     (GARBLE, &[]),
     (PORTS, &[]),
     ("benches", EVERYTHING),
@@ -182,7 +182,7 @@ const OWNED: &[(&str, &[&str])] = &[
     // server hashes the passwords of its Sentinel port, and a storage node checks the ids of Git
     // objects.
     (
-        "ring",
+        "aws-lc-rs",
         &[
             "proto/identity",
             "agent",

@@ -61,6 +61,24 @@ pub struct NewAccount<'a> {
     pub password: &'a str,
 }
 
+impl NewAccount<'_> {
+    /// The statements of the first finding that has one with this beginning. `escaped` is the
+    /// password as a statement must have it.
+    #[must_use]
+    pub fn statements(&self, beginning: &str, escaped: &str) -> Option<String> {
+        let mut all = self.found.lacks.iter().map(|finding| &finding.statements);
+        let wanted = all.find(|statements| {
+            let mut statements = statements.iter();
+            statements.any(|statement| statement.starts_with(beginning))
+        });
+        Some(
+            wanted?
+                .join("\n")
+                .replace(super::InspectionFinding::PASSWORD, escaped),
+        )
+    }
+}
+
 /// How a database gets [the helper](super::helper), and what its systemd unit needs.
 #[derive(Debug, Clone, Copy)]
 pub struct HelperPart {

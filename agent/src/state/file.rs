@@ -18,13 +18,14 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FallocateFlags, fallocate};
 use tenure_core::failover::agent::{PersistentService, PersistentState};
 use tenure_core::values::{NodeId, ServiceName};
+use tenure_host::frame::Frame;
 
-use super::envelope::{self, Decoded, Kind};
+use super::envelope::{self, Decoded};
 use super::record::{MEMBERSHIP_RECORD_MEMBERS_MAX, PLEDGERS_MAX, Record};
 use super::{Directory, StateError};
 
 const FILE: &str = "kept";
-const KIND: Kind = Kind {
+const KIND: Frame = Frame {
     magic: *b"TENUREAK",
     version: 3,
 };

@@ -13,8 +13,9 @@ use tenure_core::values::{
     DataId, Endpoint, Epoch, Incarnation, Member, Millis, Moment, NodeId, ServiceName,
 };
 use tenure_garble::{fewer_cases, frugally, garbled};
+use tenure_host::frame::Frame;
 
-use super::envelope::{self, Decoded, Kind};
+use super::envelope::{self, Decoded};
 use super::record::Record;
 use super::{Directory, Identity, StateError, StateFile};
 
@@ -113,7 +114,7 @@ fn file_of(records: [&PersistentState; 2]) -> (tempfile::TempDir, Directory, Vec
     (place, directory, bytes)
 }
 
-const KIND: Kind = Kind {
+const KIND: Frame = Frame {
     magic: *b"TENUREAK",
     version: 2,
 };

@@ -3,12 +3,13 @@
 
 use serde::{Deserialize, Serialize};
 use tenure_core::values::{Incarnation, Member, Millis, NodeId};
+use tenure_host::frame::Frame;
 
-use super::envelope::{self, Decoded, Kind};
+use super::envelope::{self, Decoded};
 use super::{Directory, StateError};
 
 const FILE: &str = "identity";
-const KIND: Kind = Kind {
+const KIND: Frame = Frame {
     magic: *b"TENUREAI",
     version: 1,
 };

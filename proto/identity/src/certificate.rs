@@ -45,7 +45,7 @@ impl Presented {
             .iter()
             .filter_map(|ca| anchor_from_trusted_cert(ca).ok());
         let anchors: Vec<_> = anchors.collect();
-        let algorithms = [webpki::ring::ECDSA_P256_SHA256];
+        let algorithms = [webpki::aws_lc_rs::ECDSA_P256_SHA256];
         let (at, usage) = (UnixTime::since_unix_epoch(ALWAYS), KeyUsage::client_auth());
         let path = own.verify_for_usage(&algorithms, &anchors, endorsements, at, usage, None, None);
         Some(Self {

@@ -15,7 +15,7 @@ mod succession;
 mod tests;
 mod token;
 
-use ring::rand::{SecureRandom as _, SystemRandom};
+use aws_lc_rs::rand::{SecureRandom as _, SystemRandom};
 
 pub use certificate::{Presented, canonical_host, key_of, names_host};
 pub use encrypted::{decrypt, encrypt};

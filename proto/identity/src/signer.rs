@@ -58,7 +58,8 @@ impl Signer {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.name_constraints = Some(only(hosts));
         // A browser refuses a second certificate with the same issuer and serial number.
-        let serial = ring::digest::digest(&ring::digest::SHA256, hosts.join(" ").as_bytes());
+        let serial =
+            aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, hosts.join(" ").as_bytes());
         params.serial_number = Some([&[2][..], &serial.as_ref()[..16]].concat().into());
         let certificate = self.sign(&params, &self.key.public())?;
         Ok(pem_block("CERTIFICATE", &certificate))

@@ -3,9 +3,9 @@
 
 use std::io;
 
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use rcgen::SigningKey;
-use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use tenure_core::access::{Fingerprint, Principal};
 
 use super::{PrivateKey, PublicKey, invalid};

@@ -17,12 +17,12 @@ use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring, verify_tls13_signature};
+use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls13_signature};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use tokio_rustls::rustls::{
-    ClientConfig, CommonState, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
-    SignatureScheme, version::TLS13,
+    ClientConfig, CommonState, DigitallySignedStruct, DistinguishedName, Error, NamedGroup,
+    ServerConfig, SignatureScheme, version::TLS13,
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
@@ -251,12 +251,12 @@ fn parts(file: &CredentialsFile) -> (Vec<CertificateDer<'static>>, PrivateKeyDer
 
 /// The cryptography of all TLS connections, also of those to stores and webhooks.
 #[must_use]
-#[expect(
-    deprecated,
-    reason = "ring has no post-quantum key exchange, but the alternative builds a large C library"
-)]
 pub fn crypto_provider() -> CryptoProvider {
-    ring::default_provider()
+    let mut provider = aws_lc_rs::default_provider();
+    // Otherwise nobody would choose the exchange that a quantum computer cannot break.
+    let groups = &mut provider.kx_groups;
+    groups.sort_by_key(|group| group.name() != NamedGroup::X25519MLKEM768);
+    provider
 }
 
 fn client_config(file: Option<&CredentialsFile>) -> Result<Arc<ClientConfig>, Error> {

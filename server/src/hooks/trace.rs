@@ -1,7 +1,7 @@
 //! A receipt as one trace, in the JSON encoding of OTLP. The receipt has all times, so tracing
 //! measures nothing.
 
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use tenure_core::records::{Phase, Receipt};
 use tenure_core::state::State;

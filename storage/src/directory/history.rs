@@ -19,6 +19,7 @@ use std::time::UNIX_EPOCH;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tenure_host::frame::Frame;
 
 use super::{DataDirectory, file::FileKind, random_id};
 use crate::error::{DiskError, OpenError};
@@ -26,8 +27,10 @@ use crate::error::{DiskError, OpenError};
 pub(super) const FILE: FileKind = FileKind {
     name: "past",
     new: "past.new",
-    magic: *b"TENUREPA",
-    version: 1,
+    frame: Frame {
+        magic: *b"TENUREPA",
+        version: 1,
+    },
 };
 
 /// Number of starts that are kept, so that the file stays small.

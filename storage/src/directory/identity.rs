@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use tenure_host::frame::Frame;
 
 use super::DirectoryOwner;
 use super::file::FileKind;
@@ -13,8 +14,10 @@ use crate::error::OpenError;
 pub(super) const FILE: FileKind = FileKind {
     name: "identity",
     new: "identity.new",
-    magic: *b"TENUREID",
-    version: 3,
+    frame: Frame {
+        magic: *b"TENUREID",
+        version: 3,
+    },
 };
 
 /// The body of the identity file, format version 3. Frozen.

@@ -5,6 +5,7 @@
 //! a crash it is never ahead of the database.
 
 use std::path::Path;
+use tenure_host::frame::Frame;
 
 use super::ImageError;
 use crate::directory::FileKind;
@@ -13,8 +14,10 @@ use crate::error::{DiskError, OpenError};
 const FILE: FileKind = FileKind {
     name: "checkpoint",
     new: "checkpoint.new",
-    magic: *b"TENUREIM",
-    version: 1,
+    frame: Frame {
+        magic: *b"TENUREIM",
+        version: 1,
+    },
 };
 
 /// Records that `checkpoint` is durable. The record itself is durable when this returns.

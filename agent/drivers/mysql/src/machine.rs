@@ -1,14 +1,12 @@
 //! What `tenure adopt` sets up on the machine of a MariaDB or MySQL.
 
 use std::path::Path;
-use std::process::Stdio;
-use std::time::Duration;
 
-use tenure_agent::driver::InspectionFinding;
 use tenure_agent::driver::helper::HelperOperations;
 use tenure_agent::driver::machine::{
     AdoptedServer, AgentAccount, HelperPart, MachinePart, NewAccount, UnitSetup, is_installed,
 };
+use tenure_agent::driver::process::program::run_client;
 use tenure_client::store::StoreError;
 
 use crate::facts::dialect::Dialect;
@@ -43,7 +41,6 @@ pub(crate) const MACHINE: MachinePart = MachinePart {
 /// agree.
 const SQL_PORT: u16 = 3306;
 const COPY_PORT: u16 = 7423;
-const CLIENT_WITHIN: Duration = Duration::from_secs(30);
 
 fn escape(password: &str) -> String {
     password.replace('\\', "\\\\").replace('\'', "''")
@@ -51,18 +48,7 @@ fn escape(password: &str) -> String {
 
 /// None if nothing is missing, or if root cannot log in at this very server. On Debian it can.
 async fn create_account(account: NewAccount<'_>) -> Option<()> {
-    let grants = |finding: &&InspectionFinding| {
-        let mut statements = finding.statements.iter();
-        statements.any(|statement| statement.starts_with("GRANT "))
-    };
-    let statements = account
-        .found
-        .lacks
-        .iter()
-        .find(grants)?
-        .statements
-        .join("\n");
-    let statements = statements.replace(InspectionFinding::PASSWORD, &escape(account.password));
+    let statements = account.statements("GRANT ", &escape(account.password))?;
     if as_root("SELECT @@port").await?.trim() != account.address.port().to_string() {
         return None;
     }
@@ -78,18 +64,7 @@ async fn as_root(statements: &str) -> Option<String> {
     // The server has supplied parts of the statements. It must neither read root's files nor run
     // commands of the client.
     client.args(["--skip-column-names", "--local-infile=0", "--binary-mode"]);
-    client
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
-    let running = tenure_host::program::run(&mut client, statements.as_bytes(), 4_096);
-    let ended = tokio::time::timeout(CLIENT_WITHIN, running)
-        .await
-        .ok()?
-        .ok()?;
-    String::from_utf8(ended.stdout)
-        .ok()
-        .filter(|_| ended.status.success())
+    run_client(&mut client, statements).await
 }
 
 fn set_up(server: &AdoptedServer<'_>) -> Result<UnitSetup, StoreError> {

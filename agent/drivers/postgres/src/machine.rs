@@ -1,14 +1,12 @@
 //! What `tenure adopt` sets up on the machine of a PostgreSQL server.
 
 use std::path::Path;
-use std::process::Stdio;
-use std::time::Duration;
 
-use tenure_agent::driver::InspectionFinding;
 use tenure_agent::driver::helper::HelperOperations;
 use tenure_agent::driver::machine::{
     AdoptedServer, AgentAccount, HelperPart, MachinePart, NewAccount, UnitSetup,
 };
+use tenure_agent::driver::process::program::run_client;
 use tenure_agent::driver::process::{UserRights, pid};
 use tenure_client::store::StoreError;
 
@@ -43,7 +41,6 @@ pub(crate) const MACHINE: MachinePart = MachinePart {
     }),
 };
 
-const CLIENT_WITHIN: Duration = Duration::from_secs(30);
 /// A group without any rights.
 const NOGROUP: u32 = 65_534;
 
@@ -56,18 +53,7 @@ pub(crate) fn escape(password: &str) -> String {
 /// None if nothing is missing, or if the server's own user cannot log in without a password. On
 /// Debian it can. A standby refuses, and gets the account from its primary.
 async fn create_account(account: NewAccount<'_>) -> Option<()> {
-    let creates = |finding: &&InspectionFinding| {
-        let first = finding.statements.first();
-        first.is_some_and(|statement| statement.starts_with("CREATE ROLE "))
-    };
-    let statements = account
-        .found
-        .lacks
-        .iter()
-        .find(creates)?
-        .statements
-        .join("\n");
-    let statements = statements.replace(InspectionFinding::PASSWORD, &escape(account.password));
+    let statements = account.statements("CREATE ROLE ", &escape(account.password))?;
     // The commit must not wait for a standby that is away, and no record must get the verifier.
     let script = format!(
         "SET synchronous_commit = local; SET log_statement = none; SET log_min_error_statement = panic; \
@@ -88,17 +74,10 @@ async fn create_account(account: NewAccount<'_>) -> Option<()> {
         .gid(NOGROUP)
         .current_dir("/")
         .env_clear()
-        .env("PATH", std::env::var_os("PATH")?)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
-    let running = tenure_host::program::run(&mut client, script.as_bytes(), 4_096);
-    let ended = tokio::time::timeout(CLIENT_WITHIN, running)
-        .await
-        .ok()?
-        .ok()?;
+        .env("PATH", std::env::var_os("PATH")?);
+    let printed = run_client(&mut client, &script).await?;
     // The role may exist already, so only the last statement must succeed.
-    (ended.stdout.trim_ascii() == b"false").then_some(())
+    (printed.trim() == "false").then_some(())
 }
 
 /// A promotion removes `standby.signal`, and the machine may lose power before the agent has made

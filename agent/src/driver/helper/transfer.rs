@@ -7,7 +7,7 @@
 use std::io;
 use std::time::Duration;
 
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 use tenure_client::store::StoreError;
 use tenure_core::values::Endpoint;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};

@@ -1,7 +1,8 @@
 //! Runs an operator's program with limits on its time and its output. If the program takes too
 //! long, or the caller drops the future, the whole process group is killed.
 
-use std::process::{ExitStatus, Stdio};
+use std::io;
+use std::process::{ExitStatus, Output, Stdio};
 use std::time::Duration;
 
 use tokio::process::Command;
@@ -10,7 +11,9 @@ use tokio::time::timeout;
 use tenure_client::store::StoreError;
 
 /// How many bytes of a program's standard error an error message repeats.
-const COMPLAINT_BYTES_MAX: usize = 300;
+pub(super) const COMPLAINT_BYTES_MAX: usize = 300;
+const CLIENT_WITHIN: Duration = Duration::from_secs(30);
+const CLIENT_BYTES_MAX: usize = 4_096;
 
 /// How to run a program.
 #[derive(Debug, Clone)]
@@ -47,6 +50,20 @@ impl CommandOutput {
     }
 }
 
+/// Gives a script to a database's command-line client, and returns what that has printed. None if
+/// the client fails.
+pub async fn run_client(client: &mut Command, script: &str) -> Option<String> {
+    let ended = ended(client.stdin(Stdio::piped()), script, CLIENT_BYTES_MAX);
+    let ended = timeout(CLIENT_WITHIN, ended).await.ok()?.ok()?;
+    let printed = String::from_utf8(ended.stdout).ok();
+    printed.filter(|_| ended.status.success())
+}
+
+async fn ended(command: &mut Command, input: &str, bytes_max: usize) -> io::Result<Output> {
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    tenure_host::program::run(command, input.as_bytes(), bytes_max).await
+}
+
 /// Runs a program until it exits.
 ///
 /// # Errors
@@ -59,12 +76,8 @@ pub async fn run(errand: CommandSpec<'_>) -> Result<CommandOutput, StoreError> {
     let mut command = Command::new(program);
     command.args(errand.argv.iter().skip(1)).args(errand.verb);
     command.envs(errand.environment.iter().cloned());
-    command
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
     let bytes_max = errand.output_max.saturating_add(1).max(COMPLAINT_BYTES_MAX);
-    let running = tenure_host::program::run(&mut command, &[], bytes_max);
+    let running = ended(command.stdin(Stdio::null()), "", bytes_max);
     let ended = timeout(errand.within, running).await;
     let ended = ended.map_err(|_| StoreError::timed_out(name.clone(), errand.within))?;
     let mut ended = ended.map_err(|error| StoreError::Local {

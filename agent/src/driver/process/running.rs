@@ -11,8 +11,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::task::JoinHandle;
 
-/// How much of a program's error output an error repeats.
-const COMPLAINT_BYTES_MAX: usize = 300;
+use super::program::COMPLAINT_BYTES_MAX;
 
 /// To whom a directory belongs.
 #[derive(Debug, Clone, Copy)]

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use ring::hmac;
+use aws_lc_rs::hmac;
 
 use super::super::SettingsError;
 use super::super::settings::read_private;

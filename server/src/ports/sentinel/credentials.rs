@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 use tenure_host::secret;
 use tenure_proto::net::crypto_provider;
 use tokio_rustls::TlsAcceptor;

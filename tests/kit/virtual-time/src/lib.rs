@@ -17,12 +17,17 @@
 //!
 //! The test and the processes take turns. In each round, one after the other runs for the same
 //! short step of its own clock. So their clocks differ by at most one step, and a message takes at
-//! most one step. The network has no faults, and runs do not repeat exactly, because keys and
-//! election timeouts are random. `tests/simulations/system` has both, on the same [`clock`].
+//! most one step. The network has no faults. `tests/simulations/system` has those, on the same
+//! [`clock`].
+//!
+//! [Random numbers](chance) follow the seed in `TENURE_VIRTUAL_SEED`, which is 1 by default. Only
+//! keys and secrets do not. Tokio also counts the runtimes of the whole process when it seeds its
+//! `select!`, so a run repeats exactly only in a process of its own, as under nextest.
 //!
 //! Code under test must not start a thread that it then waits for, except with tokio's
 //! `spawn_blocking`, because the clocks would run on without that thread.
 
+pub mod chance;
 pub mod clock;
 mod log;
 mod network;
@@ -34,6 +39,7 @@ use std::time::Duration;
 pub use process::Process;
 use tokio::time::timeout;
 
+const SEED: &str = "TENURE_VIRTUAL_SEED";
 /// The length of a round after one in which something was sent. It is the resolution of timers.
 const BUSY_STEP: Duration = Duration::from_millis(1);
 /// The length of a round while the network is quiet.
@@ -66,6 +72,9 @@ pub fn is_running() -> bool {
 }
 
 fn run_on_this_thread<T>(test: impl AsyncFnOnce() -> T) -> T {
+    let seed = std::env::var(SEED).map_or(1, |seed| seed.parse().expect("the seed is a number"));
+    eprintln!("virtual time: {SEED}={seed}");
+    chance::begin(seed);
     clock::begin();
     tenure_storage::work::simulate();
     tenure_proto::net::simulate(Box::new(network::InMemory::default()));

@@ -1,4 +1,5 @@
 use std::cell::Cell;
+use std::hash::{BuildHasher, RandomState};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -73,4 +74,12 @@ fn a_panic_fails_the_test() {
         let process = Process::start(None);
         process.call(async { panic!("the test's own words") }).await
     });
+}
+
+#[test]
+fn each_run_has_the_same_random_numbers_and_other_threads_have_their_own() {
+    let number = || RandomState::new().hash_one(());
+    let (first, second) = (run(async || number()), run(async || number()));
+    assert_eq!(first, second);
+    assert_ne!(std::thread::spawn(number).join().unwrap(), first);
 }

@@ -1,6 +1,6 @@
 //! Reads the accounts that the agent relies on.
 
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use tenure_agent::driver::settings::Secret;
 use tenure_client::store::StoreError;
 

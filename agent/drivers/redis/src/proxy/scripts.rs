@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::sync::Arc;
 
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use parking_lot::Mutex;
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use tenure_agent::driver::PrimaryId;
 
 /// A switchover waits while the next primary compiles them all.
