@@ -8,8 +8,9 @@
 #![allow(clippy::print_stdout, reason = "the outcomes are the result")]
 
 mod kinds;
+mod mysql;
 mod postgres;
-mod stores;
+mod redis;
 mod trial;
 
 use std::sync::Mutex;
@@ -19,8 +20,7 @@ use testkit::mariadb::{dialect::Dialect, server::Mariadb};
 use testkit::postgres::server::Postgres;
 use testkit::redis::Redis;
 
-use kinds::Breakage;
-use stores::Breakable;
+use kinds::{Breakable, Breakage};
 use trial::{Outcome, Trial};
 
 /// Without a selection, one breakage in this many is tried.

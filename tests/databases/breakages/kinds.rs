@@ -1,6 +1,13 @@
 //! What can be broken.
 
 use std::fmt;
+use std::path::Path;
+
+use testkit::failover::network::Host;
+use testkit::launcher::Launcher;
+use testkit::mariadb::dialect::Dialect;
+
+use crate::stores::deployment::Kind;
 
 /// A machine of the deployment. At the start, `Node(0)` is the primary, and `Node(1)` would replace
 /// it.
@@ -91,4 +98,23 @@ pub fn of_machines() -> Vec<Breakage> {
     }
     all.push(Breakage::FullDisk(Disk::Server));
     all
+}
+
+pub trait Breakable: Kind {
+    /// How an application writes. It waits for no replica itself.
+    const THROUGH_PROXY: Self::Protocol;
+    /// More lines for the service's table in an agent's file.
+    const DRIVER_SETTINGS: &str;
+
+    /// Prepares a store on a host, with its data in `directory`.
+    fn on(host: &Host, launcher: &Launcher, dialect: Dialect, directory: &Path) -> Self;
+
+    /// Runs statements that are separated by semicolons, as an administrator.
+    async fn run(&self, statements: &str) -> Result<(), String>;
+
+    fn statements(dialect: Dialect) -> Vec<Breakage>;
+}
+
+pub fn first_word(text: &str) -> &str {
+    text.split(' ').next().unwrap_or_default()
 }

@@ -9,8 +9,7 @@ use testkit::postgres::config::{Files, Version};
 use testkit::postgres::server::{Postgres, command_line};
 use testkit::postgres::{link, template::Template, writer::Insert};
 
-use super::kinds::{At, Breakage, statement};
-use super::stores::Breakable;
+use super::kinds::{At, Breakable, Breakage, statement};
 
 const EVERYWHERE: [(&str, &str); 7] = [
     ("synchronous_commit", "off"),

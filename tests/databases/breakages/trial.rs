@@ -19,8 +19,7 @@ use testkit::process::Process;
 use testkit::small_disk::SmallDisk;
 use testkit::wait::Wait;
 
-use super::kinds::{At, Breakage, Disk, Machine, Port};
-use super::stores::Breakable;
+use super::kinds::{At, Breakable, Breakage, Disk, Machine, Port};
 
 const SETUP: Wait = Wait::seconds(90).every_ms(200);
 const NAMED: Wait = Wait::seconds(10).every_ms(500);

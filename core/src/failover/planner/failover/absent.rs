@@ -1,7 +1,7 @@
 //! The copies that give no answer and are no members, but may have more than a survivor: dropped
 //! and removed instances, and the machines that were replaced.
 
-use super::{FailoverInput, answers::Answer};
+use super::{FailoverInput, ranking::Answer};
 use crate::values::{NodeId, NodeName};
 
 /// A copy of the service's data that is away.

@@ -1,6 +1,6 @@
 //! Says what a proof of completeness lacks. This only explains; it decides nothing.
 
-use super::{FailoverInput, answers::Answer, restarted};
+use super::{FailoverInput, ranking::Answer, restarted};
 use crate::failover::decision::{Missing, ProofGap, Unusable};
 use crate::records::PassedOver;
 use crate::values::limits::PROOF_ANSWERS_MAX;

@@ -3,7 +3,7 @@
 //!
 //! [`choose`] takes the first [`Ground`](crate::records::Ground) that applies: a proof by the
 //! replicas, a proof by the old primary's identity, the best survivor, and then a permission.
-//! [`answers`] orders the candidates by their data, [`restarted`] has the two grounds that need the
+//! [`ranking`] orders the candidates by their data, [`restarted`] has the two grounds that need the
 //! old primary, [`absent`] finds the copies that may have more, and [`gap`] says why there is none.
 //!
 //! # The proof by the replicas
@@ -20,8 +20,8 @@
 //! to four replicas, and compares both results with what the replicas really contain.
 
 mod absent;
-mod answers;
 mod gap;
+mod ranking;
 mod restarted;
 
 use crate::failover::decision::{Blocker, Excluded};
@@ -31,7 +31,7 @@ use crate::records::{
 };
 use crate::values::limits::PROOF_ANSWERS_MAX;
 use crate::values::{Comparison, DataId, Epoch, NodeId, NodeName, Position, Zone};
-use answers::Answer;
+use ranking::Answer;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -214,7 +214,7 @@ pub fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Blocker> {
 }
 
 fn choose_among_fit(input: &FailoverInput<'_>) -> Result<FailoverDecision, Blocker> {
-    let answers = answers::ranked(input);
+    let answers = ranking::ranked(input);
     let may_take_over = |answer: &&Answer<'_>| {
         let candidate = answer.candidate;
         let is_wanted = input

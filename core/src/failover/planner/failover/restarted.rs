@@ -1,7 +1,7 @@
 //! The two grounds that need the old primary back: it has kept the identity of its data, or all
 //! members have answered and one of them is the best survivor.
 
-use super::{Candidate, FailoverInput, absent, answers::Answer};
+use super::{Candidate, FailoverInput, absent, ranking::Answer};
 use crate::failover::decision::{Missing, ProofGap, Unusable};
 use crate::records::{Mode, PassedOver};
 use crate::values::count;
