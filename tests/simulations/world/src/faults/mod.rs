@@ -234,8 +234,8 @@ pub fn check(mut seeds: Seeds, real: Option<RealPlan>) -> Outages {
 /// Runs lists of faults that once broke a promise, and panics if one does so again. A seed would
 /// draw other faults after each change of their table.
 ///
-/// Each list is a paragraph: comments after `#`, `seed N` for the world, and the faults as a failure
-/// prints them.
+/// Each list is a paragraph: comments after `#`, `seed N` for the world, and the faults as a
+/// failure prints them.
 pub fn replay(lists: &str, real: Option<RealPlan>) {
     for list in lists.trim().split("\n\n") {
         let mut lines = list.lines().filter(|line| !line.starts_with('#'));
