@@ -393,7 +393,8 @@ mod tests {
                 changed(8, 1),
                 "format version 1 (at byte 8)",
             ),
-            ("length", mine(), changed(10, 0), "damaged at byte 10"),
+            ("longer", mine(), changed(11, 1), "damaged at byte 10"),
+            ("shorter", mine(), changed(10, 0), "damaged at byte 14"),
             (
                 "checksum",
                 mine(),
@@ -406,8 +407,8 @@ mod tests {
                 changed(20, good[20] ^ 1),
                 "damaged at byte 14",
             ),
-            ("short", mine(), good[..10].to_vec(), "ends after 10 bytes"),
-            ("empty", mine(), Vec::new(), "ends after 0 bytes"),
+            ("short", mine(), good[..10].to_vec(), "truncated to 10 of"),
+            ("empty", mine(), Vec::new(), "truncated to 0 of"),
         ];
         for (name, identity, bytes, says) in cases {
             fs::write(temp.path().join(IDENTITY.name), bytes).expect("write");
