@@ -95,6 +95,7 @@ impl Startup {
         let context = Arc::new(CheckContext {
             cluster: self.config.cluster.clone(),
             node: self.config.node.as_str().to_owned(),
+            labels: self.config.labels.clone().unwrap_or_default(),
             anonymous_may_see: self.config.anonymous_may_see.clone(),
             default_service: self.config.default_for_checks().cloned(),
             proxies,

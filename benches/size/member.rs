@@ -70,7 +70,10 @@ fn role_after(request: &StoreRequest) -> Option<Observed> {
             Goal::Replica { .. } => Some(Observed::Following { linked: true }),
             Goal::Idle => None,
         },
-        StoreRequest::Reach { .. } | StoreRequest::Probe(_) | StoreRequest::Rebuild(_) => None,
+        StoreRequest::Reach { .. }
+        | StoreRequest::Probe(_)
+        | StoreRequest::Rebuild(_)
+        | StoreRequest::Restart => None,
     }
 }
 

@@ -6,7 +6,7 @@ use tenure_client::{
     Error,
     ops::{End, Ops, values::Pair},
 };
-use tenure_core::records::NodeRef;
+use tenure_core::records::{Discard, NodeRef};
 use tenure_core::values::{Endpoint, Note, Period, Revision, ServiceName, Timestamp};
 
 /// The options that every command shares.
@@ -161,6 +161,20 @@ pub fn pair(text: &str) -> Result<Pair, &'static str> {
     let pair = text.split_once('=').filter(|(key, _)| !key.is_empty());
     pair.map(|(key, value)| (key.to_owned(), value.to_owned()))
         .ok_or("expected KEY=VALUE, such as weight=50")
+}
+
+/// An operator's consent to lose what a move of the primary cannot carry.
+#[derive(Debug, Args)]
+pub struct DiscardArgs {
+    /// Accept the loss of what a move cannot carry: unlogged_tables, slots or unarchived_wal,
+    /// separated by commas
+    #[arg(
+        long,
+        value_name = "KINDS",
+        default_value = "",
+        hide_default_value = true
+    )]
+    pub discard: Discard,
 }
 
 #[cfg(test)]

@@ -53,6 +53,7 @@ requests! {
     admin.raft_status(RaftStatusRequest) -> RaftStatusResponse;
     admin.receipts(ReceiptsRequest) -> ReceiptsResponse;
     admin.remove_server(RemoveServerRequest) -> RemoveServerResponse;
+    admin.restart(RestartRequest) -> MovedResponse;
     admin.status(StatusRequest) -> StatusResponse;
     admin.switchover(SwitchoverRequest) -> MovedResponse;
     admin.transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse;

@@ -59,7 +59,7 @@ fn beat(sequence: u64) -> Heartbeat {
         writes: tenure_core::failover::Writes::Unknown,
         sees_primary: None,
         reaches: None,
-        rebuild: None,
+        operator_order: None,
         surveyed: None,
         returned: None,
         storage_node: None,

@@ -6,7 +6,7 @@ use tenure_core::failover::Presence;
 use tenure_core::failover::store::{Observation, Observed};
 use tenure_core::values::{Attributes, Epoch, Millis, Moment, ServiceName};
 
-use super::question::{Check, Replication};
+use super::question::{Check, Limits, Replication};
 use tenure_client::runner::{RunnerState, TimedObservation};
 
 /// The attribute in which a replica says by how many bytes it is behind its primary.
@@ -56,14 +56,14 @@ pub(super) fn fresh_for(pace: Millis) -> Duration {
     Duration::from_millis(pace.0.saturating_mul(3).saturating_add(500))
 }
 
-/// Answers a check from what is known now. A replica may be `lag_max` bytes behind.
+/// Answers a check from what is known now.
 pub(super) fn answer(
     inner: &RunnerState,
     now: Moment,
     pace: Millis,
     check: Check,
     service: &str,
-    lag_max: Option<u64>,
+    limits: Limits,
 ) -> Answer {
     let name = ServiceName::new(service).ok();
     let Some((name, seen)) = name.and_then(|name| {
@@ -87,20 +87,29 @@ pub(super) fn answer(
         (Check::Running, _) => Answer::yes(format!("{name}: is running")),
         // A primary is moved off its node first. Until then it must stay reachable.
         (Check::Primary, _) => as_primary,
-        (Check::PrimaryOrReplica, _) if as_primary.status == 200 => as_primary,
-        (Check::PrimaryOrReplica | Check::Replica(_) | Check::Peer, Some(stage)) => Answer {
+        (Check::StandbyLeader, _) => Answer::no(format!("{name}: is no standby cluster")),
+        (Check::PrimaryOrReplica(_), _) if as_primary.status == 200 => as_primary,
+        (Check::PrimaryOrReplica(_) | Check::Replica(_) | Check::Peer, Some(stage)) => Answer {
             is_draining: true,
             ..Answer::no(format!(
                 "{name}: this node takes no traffic, because its state is {stage}"
             ))
         },
-        (Check::PrimaryOrReplica | Check::Replica(_), None) if inner.machine.lags(&name) => {
+        (Check::PrimaryOrReplica(_) | Check::Replica(_), None) if inner.machine.lags(&name) => {
             Answer::no(format!(
                 "{name}: is further behind the primary than max_lag allows"
             ))
         }
-        (Check::PrimaryOrReplica, None) => replica(&name, observation, Replication::Any, lag_max),
-        (Check::Replica(replication), None) => replica(&name, observation, replication, lag_max),
+        (Check::PrimaryOrReplica(_) | Check::Replica(_), None)
+            if !limits.needs_primary
+                && role != Observed::Writable
+                && inner.machine.awaits_primary(&name) =>
+        {
+            Answer::yes(format!("{name}: replica, in sync with the last primary"))
+        }
+        (Check::PrimaryOrReplica(replication) | Check::Replica(replication), None) => {
+            replica(&name, observation, replication, limits.lag)
+        }
         (Check::Peer, None) => match role {
             Observed::Peer => Answer::yes(format!("{name}: healthy peer")),
             Observed::Nothing

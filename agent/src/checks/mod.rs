@@ -56,6 +56,8 @@ const HIDDEN_STATUS: &str = r#"{"hidden": "ask over loopback, or set anonymous_m
 pub(crate) struct CheckContext {
     pub(crate) cluster: String,
     pub(crate) node: String,
+    /// The node's labels in the agent's file, which are Patroni's tags.
+    pub(crate) labels: tenure_core::values::Attributes,
     pub(crate) anonymous_may_see: Vec<Page>,
     /// The service of the paths that name none.
     pub(crate) default_service: Option<ServiceName>,
@@ -238,19 +240,24 @@ impl CheckContext {
         if path == "/liveness" {
             return Answer::yes("the agent is running");
         }
-        let Some(Question { check, service }) = Question::of(path) else {
+        let Some(asked) = Question::of(path) else {
             return Answer::unknown(
                 "unknown path; use /primary/SERVICE, /replica/SERVICE, /peer/SERVICE, /metrics or /status",
             );
         };
-        let Some(service) = service.or(self.default_service.as_ref().map(ServiceName::as_str))
+        let Some(service) = asked
+            .service
+            .or(self.default_service.as_ref().map(ServiceName::as_str))
         else {
             return Answer::unknown(
                 "this path names no service; use /primary/SERVICE, or set default_for_checks for one in agent.toml",
             );
         };
-        let lag_max = match question::lag_limit(query) {
-            Ok(lag_max) => lag_max,
+        if let Some(why) = question::unmet_tag(path, query, &self.labels) {
+            return Answer::no(why);
+        }
+        let limits = match asked.limits(query) {
+            Ok(limits) => limits,
             Err(why) => {
                 return Answer {
                     status: 400,
@@ -266,9 +273,9 @@ impl CheckContext {
             &joined.shared.lock(),
             clock::now(),
             pace,
-            check,
+            asked.check,
             service,
-            lag_max,
+            limits,
         )
     }
 

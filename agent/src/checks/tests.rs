@@ -98,6 +98,12 @@ fn context(shared: Option<Arc<SharedState>>) -> Arc<CheckContext> {
     Arc::new(CheckContext {
         cluster: "prod-1".to_owned(),
         node: "db-1".to_owned(),
+        labels: Attributes::new(
+            [("use", "two words"), ("fast", "true")]
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .into(),
+        )
+        .unwrap(),
         anonymous_may_see: Vec::new(),
         default_service: None,
         proxies: tokio::sync::watch::channel(Vec::new()).1,
@@ -462,5 +468,29 @@ async fn a_drain_and_a_maintenance_reach_http_and_haproxy() {
         stream.read_to_string(&mut answer).await.unwrap();
         assert_eq!(answer, word);
         serving.abort();
+    }
+}
+
+#[tokio::test]
+async fn tags_and_the_remaining_paths_answer_as_patronis_do() {
+    let observations = [
+        ("a", seen(Observed::Writable, Health::Healthy, "")),
+        ("c", replica_with(&[("synchronous", "true")])),
+    ];
+    let state = shared(&observations, clock::now());
+    let (primary, _first) = serving(with_default("a", Some(state.clone()))).await;
+    let (standby, _second) = serving(with_default("c", Some(state))).await;
+    for (path, statuses) in [
+        ("/read-only-quorum", (200, 200)),
+        ("/read-only-sync", (200, 503)),
+        ("/patroni", (200, 200)),
+        ("/standby-leader", (503, 503)),
+        ("/replica?tag_use=two%20words&tag_fast=True", (503, 200)),
+        ("/replica?tag_use=reports", (503, 503)),
+        ("/read-only?tag_missing=1", (503, 503)),
+        ("/primary?tag_missing=1", (200, 503)),
+    ] {
+        let answers = (get(primary, path).await.0, get(standby, path).await.0);
+        assert_eq!(answers, statuses, "{path}");
     }
 }

@@ -41,7 +41,7 @@ fn directive(epoch: Epoch, wanted: DesiredRole) -> Directive {
     Directive {
         lease: None,
         successor: None,
-        rebuild: None,
+        operator_order: None,
         membership_record: None,
         service: service(),
         epoch,

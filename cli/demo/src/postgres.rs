@@ -11,7 +11,7 @@ use std::{io, ops::RangeInclusive};
 use tokio::process::Command;
 
 /// The major versions that the driver supports.
-const VERSIONS: RangeInclusive<u32> = 15..=18;
+const VERSIONS: RangeInclusive<u32> = 15..=19;
 /// The directory of a machine that belongs to the servers' user. The agent keeps files beside the
 /// data, so those are one level further down.
 const DIRECTORY: &str = "postgres";

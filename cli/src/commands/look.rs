@@ -8,9 +8,10 @@ use crate::{
 };
 use clap::{Args, ValueEnum};
 use tenure_client::ops::{FindingView, ForecastView};
+use tenure_core::failover::decision::Fact;
 use tenure_core::health::{Problem, Severity};
 use tenure_core::records::{NodeRef, Subject};
-use tenure_core::values::Zone;
+use tenure_core::values::{Worded, Zone};
 
 /// The service to look up.
 #[derive(Debug, Args)]
@@ -231,6 +232,13 @@ fn forecasts(out: Out, all: &[ForecastView], verbose: bool) -> String {
                 why.blocker
             );
             text += &format!("\n\n{}", out.paragraph(&message));
+        }
+        let is_loss = |fact: &&Worded<Fact>| matches!(fact.reason, Fact::LeftBehind { .. });
+        for loss in one.facts.iter().filter(is_loss) {
+            text += &format!(
+                "\n\n{}",
+                out.paragraph(&format!("{}: {loss}.", one.service))
+            );
         }
     }
     for one in all.iter().filter(|_| verbose) {

@@ -28,6 +28,7 @@ mod recover;
 mod rehearse;
 mod replace;
 mod reseed;
+mod restart;
 mod server;
 mod service;
 mod setup;

@@ -2,7 +2,7 @@
 
 use super::{Context, cluster::agreed, receipts};
 use crate::{
-    args::{OfService, ReasonArgs},
+    args::{DiscardArgs, OfService, ReasonArgs},
     exit::{CommandError, Exit},
     output::{escape, remark},
 };
@@ -28,6 +28,8 @@ Example:
 pub struct SwitchoverArgs {
     #[command(flatten)]
     of: Move,
+    #[command(flatten)]
+    losing: DiscardArgs,
 }
 
 #[derive(Debug, Args)]
@@ -79,8 +81,13 @@ pub(super) async fn switchover(
 ) -> Result<Exit, CommandError> {
     let (Move { service, to, why }, ops) = (args.of, context.ops().await?);
     tell(
-        &ops.switchover(&service.name(&ops).await?, to, why.reason)
-            .await?,
+        &ops.switchover_discarding(
+            &service.name(&ops).await?,
+            to,
+            args.losing.discard,
+            why.reason,
+        )
+        .await?,
         context,
     )
 }

@@ -3,6 +3,7 @@
 
 use super::{Context, may_stop};
 use crate::{
+    args::DiscardArgs,
     exit::{CommandError, Exit},
     home::Home,
     output::remark,
@@ -13,7 +14,7 @@ use tenure_client::{
     Error,
     ops::{Ops, OpsErrorKind, PatchTurn},
 };
-use tenure_core::records::NodeRef;
+use tenure_core::records::{Discard, NodeRef};
 use tenure_core::values::{Note, ServerId};
 use tenure_host::file_lock::FileLock;
 use tokio::{
@@ -24,6 +25,9 @@ use tokio::{
 
 /// The pause between two questions to the cluster. Every machine of a large one may be waiting.
 const ASK_EVERY: Duration = Duration::from_millis(500);
+/// How long the lock must stay free before a machine with a primary takes it. The others ask
+/// several times meanwhile, so each primary moves only once, and to a machine that is patched.
+const OTHERS_GET: Duration = Duration::from_secs(3);
 /// The default of `--deadline`. The last machine waits for all the others.
 const WAIT_FOR: Duration = Duration::from_secs(4 * 3_600);
 
@@ -32,7 +36,7 @@ const WAIT_FOR: Duration = Duration::from_secs(4 * 3_600);
 #[command(after_help = "\
 This command waits until the cluster can do without this machine, takes the cluster's one lock for patching, moves
 the machine's primaries away, and runs COMMAND. The lock ends when the machine's instances are in sync again, also
-after a reboot. So you can start it on all machines at once, and they take turns.
+after a reboot. So you can start it on all machines at once, and they take turns. Machines with a primary come last.
 
 If COMMAND fails, or the machine does not come back, the lock stays, and no other machine is patched. Repair the
 machine, and then run this command again, or `tenure node activate NODE`.
@@ -52,6 +56,8 @@ pub struct PatchArgs {
     /// Why you do this; other operators see it
     #[arg(long, value_parser = Note::new, default_value = "", hide_default_value = true)]
     reason: Note,
+    #[command(flatten)]
+    losing: DiscardArgs,
     /// The program to run, and its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -67,6 +73,8 @@ struct Patch<'a> {
     said: String,
     /// Whether this run has taken the lock. It may also find the lock of a run that has failed.
     took_lock: bool,
+    /// Since when no node has been seen to have the lock.
+    free_since: Instant,
 }
 
 pub(super) async fn run(args: PatchArgs, context: &Context) -> Result<Exit, CommandError> {
@@ -86,10 +94,11 @@ pub(super) async fn run(args: PatchArgs, context: &Context) -> Result<Exit, Comm
         server,
         said: String::new(),
         took_lock: false,
+        free_since: Instant::now(),
     };
     let mut signals = Signals::new()?;
     let turn = tokio::select! {
-        turn = patch.await_turn(&args.reason) => turn,
+        turn = patch.await_turn(&args.reason, args.losing.discard) => turn,
         () = signals.next() => Err(CommandError::new(OpsErrorKind::Blocked, "interrupted while waiting")),
     };
     if let Err(why) = turn {
@@ -105,14 +114,24 @@ pub(super) async fn run(args: PatchArgs, context: &Context) -> Result<Exit, Comm
 }
 
 impl Patch<'_> {
-    async fn await_turn(&mut self, reason: &Note) -> Result<(), CommandError> {
+    async fn advance(&mut self, reason: &Note, discard: Discard) -> Result<PatchTurn, Error> {
+        if !self.took_lock && self.ops.patch_moves_primary(&self.node, discard).await? {
+            if self.ops.is_patching().await? {
+                self.free_since = Instant::now();
+            } else if self.free_since.elapsed() < OTHERS_GET {
+                let why = "This machine has a primary, so the others come first.";
+                return Ok(PatchTurn::Waiting(why.to_owned()));
+            }
+        }
+        self.ops
+            .advance_patch(&self.node, self.server, reason)
+            .await
+    }
+
+    async fn await_turn(&mut self, reason: &Note, discard: Discard) -> Result<(), CommandError> {
         let until = self.deadline();
         loop {
-            let why = match self
-                .ops
-                .advance_patch(&self.node, self.server, reason)
-                .await
-            {
+            let why = match self.advance(reason, discard).await {
                 Ok(PatchTurn::Ready) => return Ok(()),
                 Ok(PatchTurn::Locked) => {
                     self.took_lock = true;

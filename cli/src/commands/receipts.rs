@@ -56,7 +56,6 @@ fn block(view: &ReceiptView) -> String {
         stamp_ms: at,
         ..
     } = view;
-    let cause = view.record.account.cause;
     let heading = match &view.from {
         None => format!("{to} became the first primary of {service} at {at} (epoch {epoch:#})."),
         Some(from) if from == to => {
@@ -71,7 +70,7 @@ fn block(view: &ReceiptView) -> String {
             } else {
                 "failed"
             },
-            cause.clause()
+            view.record.account.clause()
         ),
     };
     format!("{}\n{}", escape(&heading), body(view))
@@ -80,7 +79,7 @@ fn block(view: &ReceiptView) -> String {
 /// The receipt without its heading.
 pub(super) fn body(view: &ReceiptView) -> String {
     let account = &view.record.account;
-    let data = [account.completeness.to_string()].into_iter();
+    let data = [account.safe_writes()].into_iter();
     let mut lines = Vec::from_iter(labelled("data", data.chain(view.other_writes.clone())));
     if let Some(name) = &view.from {
         let fenced = if is_confirmed(&account.fence) {
@@ -107,7 +106,12 @@ pub(super) fn body(view: &ReceiptView) -> String {
     });
     lines.extend(labelled("candidates", candidates));
     // The lines on data say this already.
-    let is_new = |evidence: &&Evidence| !matches!(evidence, Evidence::Covered { .. });
+    let is_new = |evidence: &&Evidence| {
+        !matches!(
+            evidence,
+            Evidence::Covered { .. } | Evidence::LeftBehind { .. }
+        )
+    };
     let evidence = account.evidence.iter().filter(is_new);
     lines.extend(labelled("evidence", evidence.map(ToString::to_string)));
     lines.extend(labelled("timeline", timeline(view).into_iter()));

@@ -1,6 +1,6 @@
 //! `service`: the services that the nodes run.
 
-use super::{Context, cluster::keys, instance, manual, reseed, status};
+use super::{Context, cluster::keys, instance, manual, reseed, restart, status};
 use crate::{
     args::{Expected, OfService, Values},
     exit::{CommandError, Exit},
@@ -76,6 +76,8 @@ Example:
     },
     /// Keep the data of one instance, and give up those of the others
     Reseed(reseed::ReseedArgs),
+    /// Restart every instance of a database in turn, so that new settings take effect
+    Restart(restart::RestartArgs),
     /// Change the policy of a service
     #[command(after_help = help("set redis-server mode=synchronous lease=500ms"))]
     Set {
@@ -145,6 +147,7 @@ pub(super) async fn run(command: ServiceCommand, context: &Context) -> Result<Ex
             let service = service.name(&context.ops().await?).await?;
             start(&service, &on, accept_loss, context).await
         }
+        ServiceCommand::Restart(args) => restart::run(args, context).await,
         ServiceCommand::Reseed(args) => reseed::run(args, context).await,
         ServiceCommand::Set {
             service,

@@ -10,7 +10,7 @@ use crate::{
 };
 use tenure_core::failover::controller::Hearing;
 use tenure_core::health::{Explanation, Forecast};
-use tenure_core::records::{Automation, NodeRef, Receipt};
+use tenure_core::records::{Automation, Discard, NodeRef, Receipt};
 use tenure_core::state::{Command, Done, Filter, RecordKind, State};
 use tenure_core::values::{Endpoint, Epoch, NodeId, Note, Revision, ServerId};
 use tenure_proto::v1;
@@ -70,14 +70,52 @@ impl Admin {
         to: Option<NodeRef>,
         reason: Note,
     ) -> Result<MovedPrimary, Error> {
+        self.switchover_discarding(service, to, Discard::default(), reason)
+            .await
+    }
+
+    /// As [`Admin::switchover`], with consent to lose these things, which no move can carry.
+    ///
+    /// # Errors
+    /// As for [`Admin::switchover`].
+    pub async fn switchover_discarding(
+        &self,
+        service: &str,
+        to: Option<NodeRef>,
+        discard: Discard,
+        reason: Note,
+    ) -> Result<MovedPrimary, Error> {
         let service = &names::service(service)?;
         let request = v1::SwitchoverRequest {
             service: service.as_str().to_owned(),
             to: to.as_ref().map(Into::into),
             reason: reason.as_str().to_owned(),
             actor: self.shared.options.actor.clone(),
+            discard: discard.to_string(),
         };
         moved(call::ask(&self.shared, &self.change(), request).await?)
+    }
+
+    /// Restarts one instance of a database, and returns once its agent has begun. A primary
+    /// restarts only if a setting needs that, and `discard` is what it may lose then.
+    ///
+    /// # Errors
+    /// As for [`Admin::switchover`].
+    pub async fn restart(
+        &self,
+        service: &str,
+        node: &NodeRef,
+        discard: Discard,
+    ) -> Result<(), Error> {
+        let request = v1::RestartRequest {
+            service: names::service(service)?.as_str().to_owned(),
+            node: Some(node.into()),
+            discard: discard.to_string(),
+            actor: self.shared.options.actor.clone(),
+        };
+        call::ask(&self.shared, &self.change(), request)
+            .await
+            .map(drop)
     }
 
     /// Replaces a failed primary. Returns when the new primary has confirmed.

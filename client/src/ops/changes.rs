@@ -15,7 +15,7 @@ use crate::{Error, FailoverOptions, MovedPrimary, ReseedOptions, names};
 use serde::Serialize;
 use tenure_core::failover::decision::{Blocker, Fact};
 use tenure_core::health::{Problem, adoption};
-use tenure_core::records::{Health, Mode, NodeRef, Policy, Scope, Subject};
+use tenure_core::records::{Discard, Health, Mode, NodeRef, Policy, Scope, Subject};
 use tenure_core::state::topology::{PlanBlocker, PlanStep};
 use tenure_core::state::topology::{Topology, TopologyPlan};
 use tenure_core::state::{Command, Created, Done, RecordKind, State};
@@ -402,12 +402,27 @@ impl Ops {
         to: Option<NodeRef>,
         reason: Note,
     ) -> Result<MovedView, Error> {
+        self.switchover_discarding(service, to, Discard::default(), reason)
+            .await
+    }
+
+    /// As [`Ops::switchover`], with consent to lose these things, which no move can carry.
+    pub async fn switchover_discarding(
+        &self,
+        service: &str,
+        to: Option<NodeRef>,
+        discard: Discard,
+        reason: Note,
+    ) -> Result<MovedView, Error> {
         let service = &names::service(service)?;
         let state = self.node_records(Some(service)).await?;
         if let Some(node) = &to {
             find_node(&state, node)?;
         }
-        let result = self.client.admin().switchover(service, to, reason).await;
+        let admin = self.client.admin();
+        let result = admin
+            .switchover_discarding(service, to, discard, reason)
+            .await;
         moved_view(&state, service, result)
     }
 
@@ -768,6 +783,8 @@ fn prevents_failover(finding: &FindingView, service: &ServiceName) -> bool {
         && !matches!(
             what,
             Problem::InstanceWarns { .. }
+                | Problem::WouldLose { .. }
+                | Problem::ArchiveGap { .. }
                 | Problem::FenceFails { .. }
                 | Problem::FailedOver { .. }
                 | Problem::WritesLost { .. }

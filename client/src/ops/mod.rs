@@ -25,6 +25,7 @@ mod leaving;
 mod patching;
 mod records;
 mod rehearsal;
+mod restart;
 mod spread;
 mod status;
 mod stopping;
@@ -45,6 +46,7 @@ pub use leader::*;
 pub use patching::PatchTurn;
 pub use records::*;
 pub use rehearsal::{RehearsalKind, RehearsalView};
+pub use restart::RestartView;
 pub use spread::{ItemsAtRisk, SpreadView};
 pub use status::{
     ConsequenceView, DigestComparison, DigestView, FindingView, ServerView, StatusView, StoryView,

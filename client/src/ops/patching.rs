@@ -3,10 +3,11 @@
 
 use super::{OF_SERVICES, Ops, declined, find_node};
 use crate::Error;
-use tenure_core::records::{Lifecycle, NodeRecord, NodeRef};
-use tenure_core::state::{Command, RecordKind};
+use tenure_core::health::Problem;
+use tenure_core::records::{Discard, Lifecycle, NodeRecord, NodeRef, Subject};
+use tenure_core::state::{Command, RecordKind, State};
 use tenure_core::values::grammar::listed;
-use tenure_core::values::{Note, ServerId};
+use tenure_core::values::{NodeId, Note, ServerId, ServiceName};
 
 /// How far a machine is on its way to being patched.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +21,14 @@ pub enum PatchTurn {
     Preparing(String),
     /// The node has the lock and no primary, and the cluster can do without its machine.
     Ready,
+}
+
+fn primaries_on(state: &State, node: NodeId) -> Vec<&ServiceName> {
+    let is_here = |service: &&ServiceName| {
+        let primary = state.assignment(service).and_then(|now| now.primary);
+        primary.is_some_and(|primary| primary.node == node)
+    };
+    state.services_on(node).filter(is_here).collect()
 }
 
 impl Ops {
@@ -54,11 +63,7 @@ impl Ops {
                 holder.name
             )));
         }
-        let is_here = |service: &&_| {
-            let primary = state.assignment(service).and_then(|now| now.primary);
-            primary.is_some_and(|primary| primary.node == own.id)
-        };
-        let primaries = Vec::from_iter(state.services_on(own.id).filter(is_here));
+        let primaries = primaries_on(&state, own.id);
         let has_lock = own.lifecycle == Lifecycle::Patching;
         if has_lock && !primaries.is_empty() {
             let services = listed(&primaries);
@@ -90,6 +95,36 @@ impl Ops {
         })
     }
 
+    /// Whether patching a node would move a primary. Ask this before [`Ops::advance_patch`], which
+    /// moves them whatever that loses.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the move would lose more than `discard` and the policy accept.
+    pub async fn patch_moves_primary(
+        &self,
+        node: &NodeRef,
+        discard: Discard,
+    ) -> Result<bool, Error> {
+        let state = self.state(OF_SERVICES, &[]).await?;
+        let primaries = primaries_on(&state, find_node(&state, node)?.id);
+        if primaries.is_empty() {
+            return Ok(false);
+        }
+        for finding in self.status().await?.plain_findings() {
+            let is_moved = |service: &&&ServiceName| finding.subject == Subject::from(**service);
+            if let Problem::WouldLose { kind, what, .. } = &finding.what
+                && !discard.has(*kind)
+                && let Some(service) = primaries.iter().find(is_moved)
+            {
+                return Err(declined(format!(
+                    "moving the primary of {service} away from {node} would lose {what}. To accept that, add `--discard {}`",
+                    Discard::from_iter(discard.kinds().chain([*kind]))
+                )));
+            }
+        }
+        Ok(true)
+    }
+
     /// Says that the work on a node is over, so that the leader ends its lock once its instances
     /// are in sync. Returns whether the lock has ended. Repeating the call is safe.
     pub async fn end_patch(&self, node: &NodeRef) -> Result<bool, Error> {
@@ -100,6 +135,12 @@ impl Ops {
                 .await?;
         }
         Ok(!own.lifecycle.has_patch_lock())
+    }
+
+    /// Whether any node has the lock for patching.
+    pub async fn is_patching(&self) -> Result<bool, Error> {
+        let state = self.state(&[RecordKind::Node], &[]).await?;
+        Ok(state.patch_lock_holder().is_some())
     }
 
     async fn set_stage(&self, node: &NodeRecord, to: Lifecycle, reason: Note) -> Result<(), Error> {

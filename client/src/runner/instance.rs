@@ -297,7 +297,8 @@ fn pause_after(request: &StoreRequest) -> Duration {
         StoreRequest::Reach { .. }
         | StoreRequest::Fence(_)
         | StoreRequest::Probe(_)
-        | StoreRequest::Rebuild(_) => Duration::ZERO,
+        | StoreRequest::Rebuild(_)
+        | StoreRequest::Restart => Duration::ZERO,
     }
 }
 

@@ -35,7 +35,9 @@ impl Order {
         match self.request {
             StoreRequest::Fence(_) => |_| false,
             StoreRequest::Probe(_) => |_| true,
-            StoreRequest::Reach { .. } | StoreRequest::Rebuild(_) => Order::is_fence,
+            StoreRequest::Reach { .. } | StoreRequest::Rebuild(_) | StoreRequest::Restart => {
+                Order::is_fence
+            }
         }
     }
 }

@@ -355,7 +355,7 @@ impl Link for Generous {
         let directive = Directive {
             lease: None,
             successor: None,
-            rebuild: None,
+            operator_order: None,
             membership_record: None,
             service: service(),
             epoch: Epoch(1),

@@ -10,6 +10,7 @@ pub(crate) fn intention(service: &ServiceName, request: &StoreRequest) -> String
     match request {
         StoreRequest::Fence(FenceKind::Switchover) => format!("fence {service} for a switchover"),
         StoreRequest::Fence(FenceKind::Full) => format!("fence {service}"),
+        StoreRequest::Restart => format!("begin the restart of {service}"),
         StoreRequest::Rebuild(_) => format!("accept the order to replace the data of {service}"),
         StoreRequest::Probe(primary) => {
             format!("check whether the primary of {service} at {primary} responds")
@@ -44,6 +45,7 @@ pub(crate) fn outcome(service: &ServiceName, request: &StoreRequest, proof: &Pro
         StoreRequest::Fence(FenceKind::Full) => {
             format!("fenced {service}, so that it takes no writes; {at}")
         }
+        StoreRequest::Restart => format!("began to restart {service} on an operator's order"),
         StoreRequest::Rebuild(epoch) => format!(
             "accepted an operator's order to replace the data of {service} by those of the primary of epoch {epoch:#}"
         ),

@@ -125,6 +125,16 @@ pub trait Store: Send + 'static {
         Err(StoreError::Blocked(why.to_owned()))
     }
 
+    /// Begins to stop the store in order, and to start it again. It must take no writes afterwards.
+    ///
+    /// # Errors
+    /// [`StoreError::Blocked`] if the store cannot do that, which is the default, or would not
+    /// start again. A retry is safe.
+    fn restart(&mut self, _: &WriteAccess) -> impl Future<Output = Result<(), StoreError>> + Send {
+        let why = "this driver cannot restart its store. Restart it with the store's own tools";
+        async { Err(StoreError::Blocked(why.to_owned())) }
+    }
+
     /// Waits until the facts should be read ahead of time, for example because the store's process
     /// has exited.
     fn changed(&mut self) -> impl Future<Output = ()> + Send {

@@ -8,10 +8,10 @@
 //! restores what somebody has changed. Repairs never let writes in, because they could otherwise
 //! promote an instance whose lease has ended.
 //!
-//! Every function that changes a store takes a `WriteAccess`, which only `run` and `fence` receive.
-//! The exceptions are `tenure adopt`, `tenure service leave` and the helper, which run outside the
-//! agent, and the test writes and the proxy's barriers, which act as clients of the store in tasks
-//! of their own.
+//! Every function that changes a store takes a `WriteAccess`, which only `run`, `fence` and
+//! `restart` receive. The exceptions are `tenure adopt`, `tenure service leave` and the helper,
+//! which run outside the agent, and the test writes and the proxy's barriers, which act as clients
+//! of the store in tasks of their own.
 
 #[cfg(test)]
 mod tests;
@@ -222,6 +222,10 @@ async fn carry_out<S: Store>(
         StoreRequest::Rebuild(epoch) => store
             .rebuild(*epoch)
             .map(|()| (Proof::at(Position::Unknown), None)),
+        StoreRequest::Restart => {
+            let begun = store.restart(&access).await;
+            begun.map(|()| (Proof::at(Position::Unknown), None))
+        }
         StoreRequest::Probe(primary) => store.answers(primary).await.map(|sees_primary| {
             let proof = Proof {
                 sees_primary,

@@ -228,6 +228,10 @@ impl Admin for Server {
         self.moved(format!("{} by {}", request.service, request.actor))
     }
 
+    async fn restart(&self, request: Request<v1::RestartRequest>) -> Answer<v1::MovedResponse> {
+        self.moved(request.into_inner().service)
+    }
+
     async fn failover(&self, request: Request<v1::FailoverRequest>) -> Answer<v1::MovedResponse> {
         let request = request.into_inner();
         let (loss, fenced) = (request.accept_loss, request.fenced);

@@ -25,6 +25,6 @@ pub mod vouching;
 pub use planner::balance::{Move, balance};
 pub use self_tests::{Fault, FaultKind, ProxyStatus, SelfTests};
 pub use session::{
-    DesiredRole, Directive, Grant, Heartbeat, InstanceStatus, PledgeRequest, Pledger, Presence,
-    PrimaryState, RebuildAnswer, Surveyed, Writes,
+    DesiredRole, Directive, Grant, Heartbeat, InstanceStatus, OperatorOrder, OrderAnswer,
+    PledgeRequest, Pledger, Presence, PrimaryState, Surveyed, Writes,
 };

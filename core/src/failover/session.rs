@@ -114,8 +114,8 @@ pub struct InstanceStatus {
     pub sees_primary: Option<bool>,
     /// The directive's [`successor`](Directive::successor), if it has answered this instance.
     pub reaches: Option<Endpoint>,
-    /// The answer to the directive's order to [`rebuild`](Directive::rebuild).
-    pub rebuild: Option<RebuildAnswer>,
+    /// The answer to the directive's [`operator_order`](Directive::operator_order).
+    pub operator_order: Option<OrderAnswer>,
     /// The answer to the latest survey.
     pub surveyed: Option<Surveyed>,
     /// How a former primary rejoined as a replica.
@@ -138,12 +138,28 @@ impl InstanceStatus {
     }
 }
 
-/// A replica's answer to an order to replace its data.
+/// An operator's order to one instance, with its number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OperatorOrder {
+    /// Replace all data by a copy of the primary's.
+    Rebuild(u64),
+    /// Stop the store in order, and start it again.
+    Restart(u64),
+}
+
+impl OperatorOrder {
+    pub(crate) fn number(self) -> u64 {
+        let (Self::Rebuild(number) | Self::Restart(number)) = self;
+        number
+    }
+}
+
+/// An instance's answer to an [`OperatorOrder`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RebuildAnswer {
+pub struct OrderAnswer {
     /// The number of the order.
     pub order: u64,
-    /// Why the driver will not replace the data. None if it will.
+    /// Why the driver will not obey. None if it will.
     pub refusal: Option<Note>,
 }
 
@@ -285,9 +301,8 @@ pub struct Directive {
     /// While the primary lacks replicas: check whether the instance at this endpoint, which would
     /// replace it, answers.
     pub successor: Option<Endpoint>,
-    /// Replace all data by a copy of the primary's, because an operator has ordered it. This is the
-    /// number of the order.
-    pub rebuild: Option<u64>,
+    /// An operator's order that the instance has not answered yet.
+    pub operator_order: Option<OperatorOrder>,
     /// As holder of copies: the complete list of orders. The holder cancels every order that is no
     /// longer in the list.
     pub orders: Vec<CopyOrder>,

@@ -105,6 +105,10 @@ codes! {
         WritesLost = "writes-lost",
         DataReplaced = "data-replaced",
     }
+    "left-behind" {
+        MoveWouldLose = "move-would-lose",
+        ArchiveGap = "archive-gap",
+    }
     "replication-lag" {
         ReplicationLag = "replication-lag",
     }
@@ -240,6 +244,8 @@ impl Problem {
             Self::FenceFails { .. } => Code::FenceFailing,
             Self::FailedOver { .. } => Code::FailoverUnreviewed,
             Self::WritesLost { .. } => Code::WritesLost,
+            Self::WouldLose { .. } => Code::MoveWouldLose,
+            Self::ArchiveGap { .. } => Code::ArchiveGap,
             Self::DataReplaced { .. } | Self::DataSetAside { .. } => Code::DataReplaced,
             Self::Paused { .. } => Code::AutomationPaused,
             Self::TooFewPeers { .. } => Code::TooFewPeers,
@@ -342,6 +348,7 @@ impl Blocker {
             Self::SuccessorFails { .. } => Code::SuccessorUnhealthy,
             Self::LoginsDiffer { .. } => Code::LoginsDiffer,
             Self::LessMemory { .. } => Code::MemoryLimitsDiffer,
+            Self::WouldLose { .. } => Code::MoveWouldLose,
             Self::NotThatKind { .. }
             | Self::NoSuchNode { .. }
             | Self::NoInstance { .. }
@@ -350,6 +357,7 @@ impl Blocker {
             | Self::NoSource { .. }
             | Self::NotSpare { .. }
             | Self::NotRebuilt { .. }
+            | Self::NotRestarted { .. }
             | Self::NotRunning { .. }
             | Self::NotServing { .. } => Code::InvalidTarget,
             Self::FirstIsUnhealthy { .. }

@@ -1,7 +1,7 @@
 //! The reasons that a receipt keeps. They are replicated state, so their numbers never change.
 #![allow(missing_docs, reason = "the comment of a variant explains its values")]
 
-use crate::records::{Cause, Health, Lifecycle};
+use crate::records::{Cause, Health, Lifecycle, StopReason, Uncarried};
 use crate::values::{Incarnation, Millis, NodeName, Note, ServiceName, Unknown};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -60,6 +60,17 @@ pub enum Evidence {
     #[n(19)] NotPromoted { #[n(0)] node: NodeName, #[n(1)] lasted: Millis, #[n(2)] note: Note },
     /// Another machine has joined in the place of the primary's.
     #[n(20)] Replaced { #[n(0)] node: NodeName },
+    /// The change has lost something that the store cannot carry. `what` quotes an agent.
+    #[n(21)] LeftBehind { #[n(0)] kind: Uncarried, #[n(1)] what: Note },
+    /// The process has ended because its own agent stopped it.
+    #[n(22)] Stopped { #[n(0)] node: NodeName, #[n(1)] why: StopReason },
+}
+
+impl Evidence {
+    /// Whether the log takes it only from feature level 2 on.
+    pub(crate) fn needs_level_2(&self) -> bool {
+        matches!(self, Self::LeftBehind { .. } | Self::Stopped { .. })
+    }
 }
 
 impl From<Unknown> for Evidence {

@@ -93,6 +93,14 @@ pub struct Report {
     #[n(5)] pub facts: InstanceFacts,
 }
 
+impl Report {
+    /// Whether the instance serves in a role. Any other may have lost what it once listed as left
+    /// behind, or cannot be asked.
+    pub(crate) fn is_in_role(&self) -> bool {
+        self.role.is_some() && self.health.serves()
+    }
+}
+
 /// One service on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]

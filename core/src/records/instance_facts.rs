@@ -3,6 +3,7 @@
 //! Apart from the position, everything that the leader needs to know about an instance is a typed
 //! field of its report. Tenure bases no decision on a free-form attribute.
 
+use crate::records::LeftBehind;
 use crate::values::{Endpoint, Epoch, Millis, Note};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -84,6 +85,43 @@ pub struct InstanceFacts {
     /// role since. The log does not store this.
     #[serde(skip)]
     #[cbor(skip)] pub is_cut_short: bool,
+    /// What a move of the primary would lose. None if nothing.
+    #[n(28)] pub left_behind: Option<LeftBehind>,
+    /// A number that changes with each restart of a database.
+    #[n(29)] pub run: Option<u64>,
+    /// What a restart would do, if the store's files differ from the settings with which it runs.
+    #[n(30)] pub restart: Option<RestartNeed>,
+    /// Why the agent itself has stopped this primary. The log does not store this.
+    #[serde(skip)]
+    #[cbor(skip)] pub stopped_for: Option<StopReason>,
+}
+
+/// What a restart would do to a database whose settings have changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[cbor(index_only)]
+#[rustfmt::skip]
+pub enum RestartNeed {
+    /// It would put the new settings in force.
+    #[n(0)] Pending,
+    /// The same, but the primary must restart in its role first, because no replica may run with
+    /// less than its primary.
+    #[n(1)] PrimaryFirst,
+    /// The store would not start again.
+    #[n(2)] WouldFail,
+}
+
+/// Why an agent has stopped its primary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[serde(rename_all = "snake_case")]
+#[cbor(index_only)]
+#[rustfmt::skip]
+pub enum StopReason {
+    /// Its lease had run out, and the store's fence is a restart.
+    #[n(0)] Lease,
+    /// An operator had ordered a restart.
+    #[n(1)] Restart,
 }
 
 /// How urgently a replica needs a full copy.
@@ -227,6 +265,11 @@ pub struct AgentFacts {
 }
 
 impl InstanceFacts {
+    /// Whether there is a fact that the log takes only from feature level 2 on.
+    pub(crate) fn need_level_2(&self) -> bool {
+        self.left_behind.is_some() || self.run.is_some() || self.restart.is_some()
+    }
+
     /// The highest feature level that the agent supports, if this is the instance whose reports
     /// carry it.
     pub(crate) fn feature_level(&self) -> Option<u32> {

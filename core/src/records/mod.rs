@@ -10,6 +10,7 @@ mod evidence;
 mod history;
 mod instance;
 mod instance_facts;
+mod left_behind;
 mod membership_record;
 mod mode;
 mod node;
@@ -35,8 +36,9 @@ pub use history::{HistoryEntry, HistoryEvent};
 pub use instance::{Health, Instance, InstanceRole, Report};
 pub use instance_facts::{
     AckControl, AgentFacts, BarrierKind, CopyNeed, InstanceFacts, MemoryLimit, OptOut,
-    ProgramLease, TestWrite, Unfit, Unmanaged,
+    ProgramLease, RestartNeed, StopReason, TestWrite, Unfit, Unmanaged,
 };
+pub use left_behind::{Discard, DiscardError, LeftBehind, Uncarried};
 pub use membership_record::MembershipRecord;
 pub use mode::{Mode, ModeError, Permission};
 pub use node::{Lifecycle, NodeRecord, NodeRef, Replacement};

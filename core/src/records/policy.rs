@@ -3,7 +3,7 @@
 //!
 //! The names of the fields are also the keys of topology files and of the JSON output.
 
-use crate::records::Mode;
+use crate::records::{Discard, Mode, Uncarried};
 use crate::values::Millis;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -69,6 +69,8 @@ pub struct PrimaryPolicy {
     #[cbor(n(10), default)] pub stop_timeout_ms: Millis,
     /// How long a switchover may hold writes back; 10 ms to an hour. 0 means the cluster's setting.
     #[cbor(n(11), default)] pub switchover_ms: Millis,
+    /// What every planned move may lose without asking.
+    #[n(12)] pub discard: Option<Discard>,
 }
 
 impl Default for PrimaryPolicy {
@@ -86,6 +88,7 @@ impl Default for PrimaryPolicy {
             max_lag_ms: Millis(0),
             stop_timeout_ms: Millis(0),
             switchover_ms: Millis(0),
+            discard: None,
         }
     }
 }
@@ -116,7 +119,16 @@ impl PrimaryPolicy {
         }
     }
 
+    /// Whether a planned move may lose this without asking.
+    pub(crate) fn discards(&self, kind: Uncarried) -> bool {
+        self.discard.is_some_and(|discard| discard.has(kind))
+    }
+
     fn validate(&self) -> Result<(), PolicyError> {
+        let mut discarded = self.discard.unwrap_or_default().kinds();
+        if let Some(kind) = discarded.find(|kind| kind.breaks_restores()) {
+            return Err(PolicyError::OnlyEachTime { kind });
+        }
         within("replicas", self.replicas.into(), 0, 64)?;
         time_within("anti_flap", self.anti_flap_ms, 0, 86_400_000)?;
         time_within("outage", self.outage_ms, 0, 60_000)?;
@@ -262,6 +274,8 @@ pub enum PolicyError {
         #[n(2)] least: Millis,
         #[n(3)] most: Millis,
     },
+    /// The loss of this can only be accepted for one move.
+    #[n(6)] OnlyEachTime { #[n(0)] kind: Uncarried },
 }
 
 impl std::error::Error for PolicyError {}
@@ -339,6 +353,17 @@ impl Policy {
             Self::Primary(policy) => policy.lease_ms,
             Self::Peers(_) | Self::Copies(_) => Millis(0),
         }
+    }
+
+    /// Whether a planned move may lose this without asking.
+    #[must_use]
+    pub fn discards(&self, kind: Uncarried) -> bool {
+        matches!(self, Self::Primary(policy) if policy.discards(kind))
+    }
+
+    /// Whether it has a setting that the log takes only from feature level 2 on.
+    pub(crate) fn needs_level_2(&self) -> bool {
+        matches!(self, Self::Primary(policy) if policy.discard.is_some())
     }
 
     /// Checks ranges and the relations between settings.

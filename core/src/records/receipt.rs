@@ -1,7 +1,7 @@
 //! Receipts: the evidence for every change of primary, kept with the state.
 
 use crate::records::cause::Cause;
-use crate::records::{Evidence, PassedOver, Returned};
+use crate::records::{Evidence, PassedOver, Returned, StopReason, Uncarried};
 use crate::values::{Epoch, Member, Millis, NodeId, Position, ServiceName, Timestamp};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -249,6 +249,26 @@ impl Account {
         })
     }
 
+    /// Why the old primary's own agent has stopped it, if it has.
+    pub(crate) fn stopped_for(&self) -> Option<StopReason> {
+        self.evidence.iter().find_map(|evidence| {
+            let Evidence::Stopped { why, .. } = evidence else {
+                return None;
+            };
+            Some(*why)
+        })
+    }
+
+    /// What the change could not carry.
+    pub fn left_behind(&self) -> impl Iterator<Item = (Uncarried, &crate::values::Note)> {
+        self.evidence.iter().filter_map(|evidence| {
+            let Evidence::LeftBehind { kind, what } = evidence else {
+                return None;
+            };
+            Some((*kind, what))
+        })
+    }
+
     /// Whether a program has handed its role over. Such a receipt needs no acknowledgement.
     pub(crate) fn is_resignation(&self) -> bool {
         self.evidence
@@ -277,12 +297,16 @@ impl Receipt {
         (self.set_aside.as_ref()).is_none_or(|all| all.len() < crate::values::limits::IN_SYNC_MAX)
     }
 
-    /// Whether an operator has yet to review something: a failover, a possible loss, or writes
-    /// that came back.
+    /// Whether an operator has yet to review something: a failover, a possible loss, a gap in the
+    /// archive, or writes that came back.
     #[must_use]
     pub fn is_open(&self) -> bool {
         let account = &self.account;
-        let is_notable = account.cause.is_failover() || !account.completeness.is_lossless();
+        let has_gap = account
+            .left_behind()
+            .any(|(kind, _)| kind.breaks_restores());
+        let is_notable =
+            account.cause.is_failover() || !account.completeness.is_lossless() || has_gap;
         self.amended || (is_notable && !self.reviewed)
     }
 }

@@ -12,7 +12,7 @@ use super::{
 use crate::{ParseError, v1, v1::directive::primary};
 use std::collections::BTreeMap;
 use tenure_core::failover::store::{Acks, ReplicaKind};
-use tenure_core::failover::{DesiredRole, Directive, Grant, PledgeRequest, Pledger};
+use tenure_core::failover::{DesiredRole, Directive, Grant, OperatorOrder, PledgeRequest, Pledger};
 use tenure_core::records::Lineage;
 use tenure_core::recovery::HighWaterMark;
 use tenure_core::values::limits::{IN_SYNC_MAX, SERVICES_MAX};
@@ -88,7 +88,8 @@ impl TryFrom<v1::Directive> for Directive {
             probe: wire.probe,
             lags: wire.lags,
             successor: field::optional_endpoint("successor", &wire.successor)?,
-            rebuild: wire.rebuild,
+            operator_order: (wire.rebuild.map(OperatorOrder::Rebuild))
+                .or(wire.restart.map(OperatorOrder::Restart)),
             orders: orders(wire.orders)?,
         })
     }
@@ -108,7 +109,14 @@ impl From<&Directive> for v1::Directive {
             probe: directive.probe,
             lags: directive.lags,
             successor: field::optional_endpoint_to_wire(directive.successor.as_ref()),
-            rebuild: directive.rebuild,
+            rebuild: match directive.operator_order {
+                Some(OperatorOrder::Rebuild(number)) => Some(number),
+                Some(OperatorOrder::Restart(_)) | None => None,
+            },
+            restart: match directive.operator_order {
+                Some(OperatorOrder::Restart(number)) => Some(number),
+                Some(OperatorOrder::Rebuild(_)) | None => None,
+            },
             orders: directive.orders.iter().map(Into::into).collect(),
         }
     }

@@ -4,7 +4,7 @@ use super::position::{position, position_to_wire};
 use super::{field, node::node_id};
 use crate::{ParseError, v1};
 use tenure_core::failover::{
-    Heartbeat, InstanceStatus, Presence, PrimaryState, RebuildAnswer, SelfTests, Surveyed, Writes,
+    Heartbeat, InstanceStatus, OrderAnswer, Presence, PrimaryState, SelfTests, Surveyed, Writes,
 };
 use tenure_core::records::{Lineage, Rejoin, Returned};
 use tenure_core::recovery::{Allegiance, HighWaterMark, LeaderContact};
@@ -186,7 +186,7 @@ impl TryFrom<v1::InstanceStatus> for InstanceStatus {
             },
             sees_primary: wire.sees_primary,
             reaches: field::optional_endpoint("reaches", &wire.reaches)?,
-            rebuild: field::optional("rebuild", wire.rebuild)?,
+            operator_order: field::optional("rebuild", wire.rebuild)?,
             surveyed: field::optional("surveyed", wire.surveyed)?,
             returned: field::optional("returned", wire.returned)?,
             storage_node: field::optional("storage_node", wire.storage_node)?,
@@ -214,7 +214,7 @@ impl From<&InstanceStatus> for v1::InstanceStatus {
             }),
             sees_primary: status.sees_primary,
             reaches: field::optional_endpoint_to_wire(status.reaches.as_ref()),
-            rebuild: status.rebuild.as_ref().map(Into::into),
+            rebuild: status.operator_order.as_ref().map(Into::into),
             surveyed: status.surveyed.as_ref().map(Into::into),
             returned: status.returned.as_ref().map(Into::into),
             storage_node: status.storage_node.as_ref().map(Into::into),
@@ -223,7 +223,7 @@ impl From<&InstanceStatus> for v1::InstanceStatus {
     }
 }
 
-impl TryFrom<v1::RebuildAnswer> for RebuildAnswer {
+impl TryFrom<v1::RebuildAnswer> for OrderAnswer {
     type Error = ParseError;
 
     fn try_from(wire: v1::RebuildAnswer) -> Result<Self, ParseError> {
@@ -235,8 +235,8 @@ impl TryFrom<v1::RebuildAnswer> for RebuildAnswer {
     }
 }
 
-impl From<&RebuildAnswer> for v1::RebuildAnswer {
-    fn from(answer: &RebuildAnswer) -> Self {
+impl From<&OrderAnswer> for v1::RebuildAnswer {
+    fn from(answer: &OrderAnswer) -> Self {
         Self {
             order: answer.order,
             refusal: answer

@@ -6,13 +6,75 @@ use crate::{
     v1::{self, instance_facts as wire},
 };
 use tenure_core::records::{
-    AckControl, AgentFacts, BarrierKind, CopyNeed, InstanceFacts, MemoryLimit, OptOut,
-    ProgramLease, TestWrite, Unfit, Unmanaged,
+    AckControl, AgentFacts, BarrierKind, CopyNeed, InstanceFacts, LeftBehind, MemoryLimit, OptOut,
+    ProgramLease, RestartNeed, StopReason, TestWrite, Uncarried, Unfit, Unmanaged,
 };
 use tenure_core::values::{Epoch, Millis, Note};
 
 fn note(name: &str, text: Option<String>) -> Result<Option<Note>, ParseError> {
     text.map(|text| field::note(name, &text)).transpose()
+}
+
+fn left_behind(
+    wire: impl IntoIterator<Item = (String, String)>,
+) -> Result<Option<LeftBehind>, ParseError> {
+    let mut all = LeftBehind::new();
+    for (name, what) in wire {
+        if let Some(kind) = Uncarried::named(&name) {
+            all.insert(kind, field::note("left_behind", &what)?);
+        }
+    }
+    Ok((!all.is_empty()).then_some(all))
+}
+
+fn restart_need(number: i32) -> Result<Option<RestartNeed>, ParseError> {
+    Ok(match field::known("restart", number)? {
+        wire::RestartNeed::Unspecified => None,
+        wire::RestartNeed::Pending => Some(RestartNeed::Pending),
+        wire::RestartNeed::PrimaryFirst => Some(RestartNeed::PrimaryFirst),
+        wire::RestartNeed::WouldFail => Some(RestartNeed::WouldFail),
+    })
+}
+
+fn restart_need_to_wire(need: Option<RestartNeed>) -> i32 {
+    i32::from(match need {
+        None => wire::RestartNeed::Unspecified,
+        Some(RestartNeed::Pending) => wire::RestartNeed::Pending,
+        Some(RestartNeed::PrimaryFirst) => wire::RestartNeed::PrimaryFirst,
+        Some(RestartNeed::WouldFail) => wire::RestartNeed::WouldFail,
+    })
+}
+
+fn stop_reason(number: i32) -> Result<Option<StopReason>, ParseError> {
+    Ok(match field::known("stopped_for", number)? {
+        wire::StopReason::Unspecified => None,
+        wire::StopReason::Lease => Some(StopReason::Lease),
+        wire::StopReason::Restart => Some(StopReason::Restart),
+    })
+}
+
+fn stop_reason_to_wire(reason: Option<StopReason>) -> i32 {
+    i32::from(match reason {
+        None => wire::StopReason::Unspecified,
+        Some(StopReason::Lease) => wire::StopReason::Lease,
+        Some(StopReason::Restart) => wire::StopReason::Restart,
+    })
+}
+
+fn copy_need(number: i32) -> Result<Option<CopyNeed>, ParseError> {
+    Ok(match field::known("needs_copy", number)? {
+        wire::CopyNeed::Unspecified => None,
+        wire::CopyNeed::Soon => Some(CopyNeed::Soon),
+        wire::CopyNeed::ToFollow => Some(CopyNeed::ToFollow),
+    })
+}
+
+fn copy_need_to_wire(need: Option<CopyNeed>) -> i32 {
+    i32::from(match need {
+        None => wire::CopyNeed::Unspecified,
+        Some(CopyNeed::Soon) => wire::CopyNeed::Soon,
+        Some(CopyNeed::ToFollow) => wire::CopyNeed::ToFollow,
+    })
 }
 
 impl TryFrom<v1::InstanceFacts> for InstanceFacts {
@@ -77,11 +139,11 @@ impl TryFrom<v1::InstanceFacts> for InstanceFacts {
             }),
             is_gateway: facts.is_gateway,
             wrote_alone: facts.wrote_alone,
-            needs_copy: match field::known("needs_copy", facts.needs_copy)? {
-                wire::CopyNeed::Unspecified => None,
-                wire::CopyNeed::Soon => Some(CopyNeed::Soon),
-                wire::CopyNeed::ToFollow => Some(CopyNeed::ToFollow),
-            },
+            needs_copy: copy_need(facts.needs_copy)?,
+            left_behind: left_behind(facts.left_behind)?,
+            run: facts.run,
+            restart: restart_need(facts.restart)?,
+            stopped_for: stop_reason(facts.stopped_for)?,
             agent: field::optional("agent", facts.agent)?,
         })
     }
@@ -158,11 +220,13 @@ impl From<&InstanceFacts> for v1::InstanceFacts {
             keeps_lease: facts.program.map(|lease| lease == ProgramLease::Kept),
             is_gateway: facts.is_gateway,
             wrote_alone: facts.wrote_alone,
-            needs_copy: i32::from(match facts.needs_copy {
-                None => wire::CopyNeed::Unspecified,
-                Some(CopyNeed::Soon) => wire::CopyNeed::Soon,
-                Some(CopyNeed::ToFollow) => wire::CopyNeed::ToFollow,
-            }),
+            needs_copy: copy_need_to_wire(facts.needs_copy),
+            left_behind: (facts.left_behind.iter().flatten())
+                .map(|(kind, what)| (kind.name().to_owned(), what.to_string()))
+                .collect(),
+            run: facts.run,
+            restart: restart_need_to_wire(facts.restart),
+            stopped_for: stop_reason_to_wire(facts.stopped_for),
             agent: facts.agent.as_ref().map(|agent| wire::Agent {
                 version: agent.version.to_string(),
                 feature_level: agent.feature_level,

@@ -1,6 +1,6 @@
 //! Converts operators' requests and the leader's answers: holds, explanations, forecasts.
 
-use super::{field, node::node_id};
+use super::{field, node::node_id, service::discard};
 use crate::{ParseError, v1};
 use tenure_core::failover::controller::{Hearing, OperatorRequest};
 use tenure_core::failover::decision::{Blocker, BlockerKind, Fact};
@@ -17,7 +17,20 @@ impl TryFrom<v1::SwitchoverRequest> for OperatorRequest {
         Ok(Self::Switchover {
             service: field::service_name("service", &wire.service)?,
             to: field::optional("to", wire.to)?,
+            discard: discard(&wire.discard)?,
             reason: field::note("reason", &wire.reason)?,
+        })
+    }
+}
+
+impl TryFrom<v1::RestartRequest> for OperatorRequest {
+    type Error = ParseError;
+
+    fn try_from(wire: v1::RestartRequest) -> Result<Self, ParseError> {
+        Ok(Self::Restart {
+            service: field::service_name("service", &wire.service)?,
+            node: field::message("node", wire.node)?,
+            discard: discard(&wire.discard)?,
         })
     }
 }

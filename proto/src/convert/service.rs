@@ -2,7 +2,9 @@
 
 use super::field;
 use crate::{ParseError, v1, v1::policy::Kind};
-use tenure_core::records::{CopiesPolicy, Mode, PeersPolicy, Policy, PrimaryPolicy, Service};
+use tenure_core::records::{
+    CopiesPolicy, Discard, Mode, PeersPolicy, Policy, PrimaryPolicy, Service,
+};
 use tenure_core::values::{Millis, Revision};
 
 impl TryFrom<v1::Policy> for Policy {
@@ -60,6 +62,11 @@ impl From<Mode> for v1::Mode {
     }
 }
 
+pub(super) fn discard(text: &str) -> Result<Discard, ParseError> {
+    text.parse::<Discard>()
+        .map_err(|why| ParseError::new("discard", format!("is refused: {why}")))
+}
+
 impl TryFrom<v1::PrimaryPolicy> for PrimaryPolicy {
     type Error = ParseError;
 
@@ -77,6 +84,7 @@ impl TryFrom<v1::PrimaryPolicy> for PrimaryPolicy {
             max_lag_ms: Millis(wire.max_lag_ms),
             stop_timeout_ms: Millis(wire.stop_timeout_ms),
             switchover_ms: Millis(wire.switchover_ms),
+            discard: Some(discard(&wire.discard)?).filter(|some| *some != Discard::default()),
         })
     }
 }
@@ -125,6 +133,7 @@ impl From<&PrimaryPolicy> for v1::PrimaryPolicy {
             max_lag_ms: policy.max_lag_ms.0,
             stop_timeout_ms: policy.stop_timeout_ms.0,
             switchover_ms: policy.switchover_ms.0,
+            discard: policy.discard.unwrap_or_default().to_string(),
         }
     }
 }

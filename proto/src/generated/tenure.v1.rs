@@ -72,7 +72,7 @@ pub mod mode {
         Asynchronous(Asynchronous),
     }
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PrimaryPolicy {
     #[prost(message, optional, tag = "13")]
     pub mode: ::core::option::Option<Mode>,
@@ -109,6 +109,9 @@ pub struct PrimaryPolicy {
     /// How long a switchover may hold writes back. 0 means the cluster's setting.
     #[prost(uint64, tag = "15")]
     pub switchover_ms: u64,
+    /// What every planned move may lose without asking: names such as `unlogged_tables`, separated by commas.
+    #[prost(string, tag = "16")]
+    pub discard: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PeersPolicy {
@@ -134,14 +137,14 @@ pub struct CopiesPolicy {
     #[prost(uint64, optional, tag = "6")]
     pub verify_every_ms: ::core::option::Option<u64>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Policy {
     #[prost(oneof = "policy::Kind", tags = "1, 2, 3")]
     pub kind: ::core::option::Option<policy::Kind>,
 }
 /// Nested message and enum types in `Policy`.
 pub mod policy {
-    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Kind {
         #[prost(message, tag = "1")]
         Primary(super::PrimaryPolicy),
@@ -189,7 +192,7 @@ pub mod position {
     }
 }
 /// The facts of a report on which Tenure decides, beside health, role and position. An absent field is unknown.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct InstanceFacts {
     /// The version of the store.
     #[prost(string, optional, tag = "1")]
@@ -271,6 +274,19 @@ pub struct InstanceFacts {
     /// Its driver controls a database, which `tenure service leave` can give back.
     #[prost(bool, tag = "30")]
     pub is_database: bool,
+    /// What a move of the primary would lose, by the name of its kind. A reader leaves out the kinds that it does not know.
+    #[prost(btree_map = "string, string", tag = "31")]
+    pub left_behind: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// A number that changes with each restart of a database.
+    #[prost(uint64, optional, tag = "32")]
+    pub run: ::core::option::Option<u64>,
+    #[prost(enumeration = "instance_facts::RestartNeed", tag = "33")]
+    pub restart: i32,
+    #[prost(enumeration = "instance_facts::StopReason", tag = "41")]
+    pub stopped_for: i32,
     /// The store has restarted from a file to which it had failed to write. Only heartbeats carry this.
     #[prost(bool, tag = "40")]
     pub is_cut_short: bool,
@@ -440,6 +456,90 @@ pub mod instance_facts {
                 "COPY_NEED_UNSPECIFIED" => Some(Self::Unspecified),
                 "COPY_NEED_SOON" => Some(Self::Soon),
                 "COPY_NEED_TO_FOLLOW" => Some(Self::ToFollow),
+                _ => None,
+            }
+        }
+    }
+    /// What a restart would do, if the store's settings have changed.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum RestartNeed {
+        Unspecified = 0,
+        Pending = 1,
+        /// The primary must restart in its role before a replica can have the new settings.
+        PrimaryFirst = 2,
+        WouldFail = 3,
+    }
+    impl RestartNeed {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "RESTART_NEED_UNSPECIFIED",
+                Self::Pending => "RESTART_NEED_PENDING",
+                Self::PrimaryFirst => "RESTART_NEED_PRIMARY_FIRST",
+                Self::WouldFail => "RESTART_NEED_WOULD_FAIL",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "RESTART_NEED_UNSPECIFIED" => Some(Self::Unspecified),
+                "RESTART_NEED_PENDING" => Some(Self::Pending),
+                "RESTART_NEED_PRIMARY_FIRST" => Some(Self::PrimaryFirst),
+                "RESTART_NEED_WOULD_FAIL" => Some(Self::WouldFail),
+                _ => None,
+            }
+        }
+    }
+    /// Why the agent itself has stopped this primary. Only heartbeats carry this.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum StopReason {
+        Unspecified = 0,
+        Lease = 1,
+        Restart = 2,
+    }
+    impl StopReason {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STOP_REASON_UNSPECIFIED",
+                Self::Lease => "STOP_REASON_LEASE",
+                Self::Restart => "STOP_REASON_RESTART",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STOP_REASON_UNSPECIFIED" => Some(Self::Unspecified),
+                "STOP_REASON_LEASE" => Some(Self::Lease),
+                "STOP_REASON_RESTART" => Some(Self::Restart),
                 _ => None,
             }
         }
@@ -2530,6 +2630,22 @@ pub struct SwitchoverRequest {
     pub reason: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
     pub actor: ::prost::alloc::string::String,
+    /// What the move may lose, beyond what the policy accepts: names such as `unlogged_tables`, separated by commas.
+    #[prost(string, tag = "5")]
+    pub discard: ::prost::alloc::string::String,
+}
+/// Restarts one instance of a database.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestartRequest {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub node: ::core::option::Option<NodeRef>,
+    /// As in a switchover. It matters only for a primary.
+    #[prost(string, tag = "3")]
+    pub discard: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub actor: ::prost::alloc::string::String,
 }
 /// Replaces a failed primary.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4089,6 +4205,25 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("tenure.v1.Admin", "Switchover"));
             self.inner.unary(req, path, codec).await
         }
+        /// Restarts one instance of a database. Answers with the present primary once the instance's agent has begun.
+        pub async fn restart(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestartRequest>,
+        ) -> std::result::Result<tonic::Response<super::MovedResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Small::default();
+            let path = http::uri::PathAndQuery::from_static("/tenure.v1.Admin/Restart");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Admin", "Restart"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Replaces a failed primary. Answers when the new primary has confirmed.
         pub async fn failover(
             &mut self,
@@ -4298,6 +4433,11 @@ pub mod admin_server {
         async fn switchover(
             &self,
             request: tonic::Request<super::SwitchoverRequest>,
+        ) -> std::result::Result<tonic::Response<super::MovedResponse>, tonic::Status>;
+        /// Restarts one instance of a database. Answers with the present primary once the instance's agent has begun.
+        async fn restart(
+            &self,
+            request: tonic::Request<super::RestartRequest>,
         ) -> std::result::Result<tonic::Response<super::MovedResponse>, tonic::Status>;
         /// Replaces a failed primary. Answers when the new primary has confirmed.
         async fn failover(
@@ -4972,6 +5112,49 @@ pub mod admin_server {
                     };
                     Box::pin(fut)
                 }
+                "/tenure.v1.Admin/Restart" => {
+                    #[allow(non_camel_case_types)]
+                    struct RestartSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::RestartRequest>
+                    for RestartSvc<T> {
+                        type Response = super::MovedResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RestartRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::restart(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RestartSvc(inner);
+                        let codec = crate::codec::Small::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/tenure.v1.Admin/Failover" => {
                     #[allow(non_camel_case_types)]
                     struct FailoverSvc<T: Admin>(pub Arc<T>);
@@ -5516,7 +5699,7 @@ pub struct InstanceStatus {
     /// The directive's successor, if it has answered this instance.
     #[prost(string, tag = "16")]
     pub reaches: ::prost::alloc::string::String,
-    /// The answer to the directive's order to rebuild.
+    /// The answer to the directive's order to rebuild or to restart.
     #[prost(message, optional, tag = "17")]
     pub rebuild: ::core::option::Option<RebuildAnswer>,
     /// Only for a primary: whether it may take writes beyond its granted leases, on pledges for which a member may not
@@ -5528,13 +5711,13 @@ pub struct InstanceStatus {
     #[prost(uint64, optional, tag = "19")]
     pub data: ::core::option::Option<u64>,
 }
-/// A replica's answer to an order to replace its data.
+/// An instance's answer to an order to replace its data, or to restart.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RebuildAnswer {
     /// The number of the order.
     #[prost(uint64, tag = "1")]
     pub order: u64,
-    /// Why the driver will not replace the data. Absent if it will.
+    /// Why the driver will not obey. Absent if it will.
     #[prost(string, optional, tag = "2")]
     pub refusal: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -5685,6 +5868,9 @@ pub struct Directive {
     /// Only for a primary: the service's own lease. It replaces that of the grant, unless that is 0.
     #[prost(uint64, optional, tag = "16")]
     pub lease_ms: ::core::option::Option<u64>,
+    /// Stop the store in order, and start it again. This is the number of the order.
+    #[prost(uint64, optional, tag = "17")]
+    pub restart: ::core::option::Option<u64>,
     #[prost(oneof = "directive::Wanted", tags = "3, 4, 5, 6")]
     pub wanted: ::core::option::Option<directive::Wanted>,
 }

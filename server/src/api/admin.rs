@@ -248,6 +248,15 @@ impl v1::admin_server::Admin for Service {
         moved.map(Response::new)
     }
 
+    async fn restart(
+        &self,
+        request: Request<v1::RestartRequest>,
+    ) -> Result<Response<v1::MovedResponse>, Status> {
+        let author = parse::author(&request, &request.get_ref().actor)?;
+        let begun = self.restart_instance(author, request.into_inner()).await;
+        begun.map(Response::new)
+    }
+
     async fn failover(
         &self,
         request: Request<v1::FailoverRequest>,

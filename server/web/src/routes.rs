@@ -92,6 +92,8 @@ parameters! {
         service: ServiceName,
         /// The node of the new primary; by default the leader chooses.
         to: Option<Text<NodeRef>>,
+        /// What the move may lose, such as `unlogged_tables,slots`.
+        discard: Option<tenure_core::records::Discard>,
         reason: Option<Note>,
     }
     struct Rehearse {
@@ -163,7 +165,7 @@ fn operations(api: &mut Api) {
     api.add(Read, "copies/obstacles/{node}", "The items that prevent the drain or the removal of a node", |ops, request: Obstacles| async move { ops.obstacles(&request.node.0, limit(request.limit, 20)).await });
     api.add(Read, "copies/rebalance", "What a rebalance would move", |ops, request: OfAnyService| async move { ops.rebalance_dry_run(request.service.as_deref()).await });
     api.add(Lane::Plan, "plan", "The steps that bring the cluster to a topology; this changes nothing", plan);
-    api.add(Change, "switchover/{service}", "Move a working primary, without losing a write", |ops, request: Switchover| async move { ops.switchover(&request.service, request.to.map(|to| to.0), request.reason.unwrap_or_default()).await });
+    api.add(Change, "switchover/{service}", "Move a working primary, without losing a write", |ops, request: Switchover| async move { ops.switchover_discarding(&request.service, request.to.map(|to| to.0), request.discard.unwrap_or_default(), request.reason.unwrap_or_default()).await });
     api.add(Change, "rehearse/{service}", "Move a primary on purpose while all is well, and measure the outage", rehearse);
     api.add(Change, "balance/step", "Carry out the next switchover that spreads the primaries; null if none is left",
         |ops, Nothing {}| async move { ops.balance_step().await });

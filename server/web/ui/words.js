@@ -60,8 +60,10 @@ export const fence = ({ fence, from }) => ({
 
 const cameBack = ({ returned }) => ['ahead', 'diverged'].includes(returned?.rejoin);
 const notCompared = ({ returned }) => returned?.rejoin === 'not_compared';
-export const lossLevel = (it) => (!it.completeness.lossless ? 'critical' : cameBack(it) ? 'warning' : 'ok');
+const leftBehind = ({ evidence }) => evidence.some(({ code }) => code === 'left_behind');
+export const lossLevel = (it) => (!it.completeness.lossless ? 'critical' : cameBack(it) || leftBehind(it) ? 'warning' : 'ok');
 export const loss = (it) => (!it.completeness.lossless ? 'Acknowledged writes may be lost' : cameBack(it) ? 'No acknowledged write lost, but later ones were'
+  : leftBehind(it) ? 'No replicated write lost, but something was left behind'
   : it.other_writes || notCompared(it) ? 'No acknowledged write lost' : 'Nothing lost');
 
 const covered = ({ completeness, from, to }) => ({

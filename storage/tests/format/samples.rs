@@ -97,6 +97,10 @@ pub fn report() -> Report {
                 pledges: Endpoint::new("db:7403").ok(),
             }),
             is_cut_short: false,
+            left_behind: None,
+            run: None,
+            restart: None,
+            stopped_for: None,
         },
     }
 }
@@ -108,6 +112,7 @@ pub fn policies() -> [Policy; 6] {
             replicas: 2,
             best_survivor: mode != Mode::ASYNCHRONOUS,
             switchover_ms: Millis(6_000),
+            discard: None,
             anti_flap_ms: Millis(60_000),
             outage_ms: Millis(350),
             ..PrimaryPolicy::default()

@@ -15,7 +15,7 @@ const OWN_ROWS: &str = "SELECT count(*) FROM writes WHERE writer = 'alone'";
 impl Deployment {
     /// Kills the primary with a commit that no standby has received. Returns the id of that
     /// transaction, and the receipt of the failover.
-    async fn dies_with_a_commit_of_its_own(&mut self, load: &Load) -> (String, Receipt) {
+    pub async fn dies_with_a_commit_of_its_own(&mut self, load: &Load) -> (String, Receipt) {
         let (primary, epoch) = self.primary().await;
         let _frozen = self.freeze_senders(primary).await;
         let write = "SET synchronous_commit = local;
@@ -27,9 +27,10 @@ impl Deployment {
         (transaction, receipt)
     }
 
-    /// Changes whenever a copy replaces the data directory.
-    fn directory_id(&self, node: u64) -> u64 {
-        self.data(node).metadata().expect("a directory").ino()
+    /// Changes whenever a copy replaces the data. None while they are being moved.
+    pub fn data_id(&self, node: u64) -> Option<u64> {
+        let directory = self.data(node).join("base").metadata();
+        directory.ok().map(|found| found.ino())
     }
 
     /// What `pg_waldump` shows of one transaction in the WAL that a node's agent has saved.
@@ -55,12 +56,12 @@ impl Deployment {
 #[ignore = "needs postgres"]
 async fn an_old_primary_is_rewound_after_its_own_wal_was_saved() {
     let mut deployment = Deployment::start().await;
-    let (load, directory) = (deployment.busy().await, deployment.directory_id(1));
+    let (load, directory) = (deployment.busy().await, deployment.data_id(1));
     let (transaction, receipt) = deployment.dies_with_a_commit_of_its_own(&load).await;
     deployment.start_store(1);
     let said = deployment.rejoined(&receipt).await;
     assert_eq!(said.rejoin, Rejoin::Diverged, "{said}");
-    assert_eq!(deployment.directory_id(1), directory, "no copy was needed");
+    assert_eq!(deployment.data_id(1), directory, "no copy was needed");
     let records = deployment.saved_records(1, said.tail.as_str(), &transaction);
     let records = records.await;
     assert!(
@@ -77,18 +78,18 @@ async fn an_old_primary_is_rewound_after_its_own_wal_was_saved() {
 #[ignore = "needs postgres"]
 async fn an_old_primary_is_copied_if_its_rewind_fails() {
     let mut deployment = Deployment::start().await;
-    let (load, directory) = (deployment.busy().await, deployment.directory_id(1));
+    let (load, directory) = (deployment.busy().await, deployment.data_id(1));
     // `pg_rewind` gives up at a name that is a directory on one side and a file on the other.
     for node in ALL {
         let command = if node == 1 { "mkdir" } else { "touch" };
-        let create = format!("COPY (SELECT WHERE false) TO PROGRAM '{command} notes'");
+        let create = format!("COPY (SELECT WHERE false) TO PROGRAM '{command} base/notes'");
         deployment.tell(node, &[&create]).await;
     }
     let (transaction, receipt) = deployment.dies_with_a_commit_of_its_own(&load).await;
     deployment.start_store(1);
     let said = deployment.rejoined(&receipt).await;
     assert_eq!(said.rejoin, Rejoin::Diverged, "{said}");
-    assert_ne!(deployment.directory_id(1), directory, "it is a copy");
+    assert_ne!(deployment.data_id(1), directory, "it is a copy");
     let records = deployment.saved_records(1, said.tail.as_str(), &transaction);
     assert!(records.await.contains("COMMIT"));
     let is_healthy =

@@ -74,30 +74,6 @@ async fn physical_slots_are_on_every_member_and_survive_a_failover() {
     deployment.finish(load).await;
 }
 
-/// A logical slot that is created anew would make its consumer skip changes without noticing.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs postgres"]
-async fn other_slots_are_neither_dropped_nor_copied() {
-    let deployment = Deployment::of(Plan::with(LOGICAL)).await;
-    let create = [
-        "SELECT pg_create_physical_replication_slot('by_hand', true)",
-        "SELECT pg_create_logical_replication_slot('changes', 'test_decoding')",
-    ];
-    deployment.tell(1, &create).await;
-    let load = deployment.busy().await;
-    deployment
-        .named("a failover would lose the logical slot changes")
-        .await;
-    for to in [2, 1] {
-        deployment.switchover_when_possible(Some(to)).await;
-        deployment.whole().await;
-        deployment.has_slots(1, &["by_hand", "changes"]).await;
-        deployment.has_slots(2, &[]).await;
-        deployment.has_slots(3, &[]).await;
-    }
-    deployment.finish(load).await;
-}
-
 /// Reads the slot `changes`, and remembers the writers' rows.
 #[derive(Default)]
 struct Consumer(BTreeSet<String>);

@@ -32,7 +32,7 @@ impl Deployment {
     }
 
     /// Adds a line to a server's configuration, and returns the text that it had.
-    fn add_line(&self, node: u64, line: &str) -> String {
+    pub fn add_line(&self, node: u64, line: &str) -> String {
         let path = self.data(node).join("postgresql.conf");
         let before = std::fs::read_to_string(&path).expect("a file");
         let mut file = std::fs::File::options()
@@ -169,19 +169,19 @@ async fn an_error_in_the_configuration_is_named_and_stops_no_write() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs postgres"]
-async fn a_value_that_would_keep_a_server_from_starting_is_named() {
+async fn a_change_of_the_files_is_named_until_it_is_undone() {
     let deployment = Deployment::start().await;
     deployment.settled().await;
     for (node, line, words) in [
         (
             1,
             "max_locks_per_transaction = 32",
-            "lowers max_locks_per_transaction to 32",
+            "a restart is pending for max_locks_per_transaction",
         ),
         (
             2,
             "max_worker_processes = 2",
-            "lowers max_worker_processes to 2",
+            "a restart is pending for max_worker_processes",
         ),
         (
             3,

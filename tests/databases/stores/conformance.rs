@@ -53,7 +53,7 @@ impl Truth {
     fn fulfils(&self, request: &StoreRequest) -> bool {
         match request {
             StoreRequest::Fence(_) => !self.takes_writes,
-            StoreRequest::Probe(_) | StoreRequest::Rebuild(_) => true,
+            StoreRequest::Probe(_) | StoreRequest::Rebuild(_) | StoreRequest::Restart => true,
             StoreRequest::Reach { goal, aspect } => match (goal, aspect) {
                 (_, Aspect::Position) => true,
                 (Goal::Primary(_), Aspect::Role | Aspect::Pause) => {
@@ -73,7 +73,7 @@ impl Truth {
 fn has_position(request: &StoreRequest) -> bool {
     match request {
         StoreRequest::Fence(_) => true,
-        StoreRequest::Probe(_) | StoreRequest::Rebuild(_) => false,
+        StoreRequest::Probe(_) | StoreRequest::Rebuild(_) | StoreRequest::Restart => false,
         StoreRequest::Reach { goal, aspect } => match (goal, aspect) {
             (_, Aspect::Position | Aspect::Members) | (Goal::Idle, _) => true,
             (Goal::Primary(goal), Aspect::Pause) => goal.pause.is_some(),

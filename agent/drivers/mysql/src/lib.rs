@@ -116,6 +116,7 @@ struct Mysql {
     saving: LongStep<TailKey, Tail>,
     keeping: LongStep<Gtids, PathBuf>,
     copier: LongStep<Endpoint, ()>,
+    restarter: LongStep<(), ()>,
     lister: tables::Lister,
     /// The primary's tables when the latest copy began. None before the first copy of this agent
     /// process.
@@ -163,6 +164,7 @@ impl Mysql {
             saving: LongStep::new(seconds(1), seconds(10)),
             keeping: LongStep::new(seconds(1), seconds(10)),
             copier: LongStep::new(seconds(10), seconds(300)),
+            restarter: LongStep::new(Duration::ZERO, Duration::ZERO),
             lister: tables::Lister::default(),
             copied_tables: None,
             primary_reader: primary_gtids::PrimaryReader::default(),
@@ -264,6 +266,10 @@ impl Database for Mysql {
         } else {
             supervisor.saw(seen, None);
         }
+    }
+
+    async fn restart(&mut self, access: &WriteAccess) -> Result<(), StoreError> {
+        self.begin_restart(access)
     }
 
     async fn answers(&mut self, primary: &Endpoint) -> bool {

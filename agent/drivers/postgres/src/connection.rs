@@ -21,6 +21,7 @@ use tokio_postgres::{AsyncMessage, Client, NoTls, SimpleQueryMessage};
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 
+use crate::facts::files::ConfigFiles;
 use crate::facts::history::History;
 use crate::facts::snapshot::{Retention, Server, Snapshot, Status, WalEnd};
 use crate::facts::wal::Lsn;
@@ -28,7 +29,10 @@ use crate::settings::{DATABASE, Login, Settings};
 use crate::sql::{self, Query, Statement, protection};
 
 /// The major versions that the driver knows.
-const VERSIONS: std::ops::RangeInclusive<u32> = 15..=18;
+const VERSIONS: std::ops::RangeInclusive<u32> = 15..=19;
+/// The files of PostgreSQL's source that refuse a login for want of a right. Unlike the message,
+/// their names do not depend on the server's language.
+const RIGHTS_CHECKED_IN: [&str; 4] = ["postinit.c", "miscinit.c", "guc.c", "guc_funcs.c"];
 /// The message with which a client asks for TLS.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xD2, 0x16, 0x2F];
 /// How long a statement may take. `ALTER SYSTEM` syncs a file and its directory.
@@ -56,14 +60,16 @@ impl From<tokio_postgres::Error> for Error {
         };
         let (state, message) = (said.code().clone(), said.message().to_owned());
         let denied = |denial| ConnectionError::Denied(denial).into();
+        let is_error = said.parsed_severity() == Some(Severity::Error);
         match state.code() {
             "57P03" => Self::NotOpen(message),
             "28000" | "28P01" | "3D000" => denied(Denial::Login(message)),
             "53300" => denied(Denial::Full(message)),
-            "42501" => denied(Denial::Rights(message)),
-            _ if said.parsed_severity() == Some(Severity::Error) => {
-                Self::Statement { state, message }
+            // A login also fails with this code if the server cannot open one of its own files.
+            "42501" if is_error || RIGHTS_CHECKED_IN.contains(&said.file().unwrap_or_default()) => {
+                denied(Denial::Rights(message))
             }
+            _ if is_error => Self::Statement { state, message },
             // A version before 14 lacks a setting of the session.
             "42704" => unsupported("an older version"),
             // The server ends the session after anything worse than an error.
@@ -106,7 +112,7 @@ fn unsupported(version: &str) -> Error {
     ))
 }
 
-async fn within<T>(
+pub(crate) async fn within<T>(
     limit: Duration,
     work: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
@@ -126,6 +132,13 @@ pub(crate) enum Session {
     /// The barriers of a proxy, which is no superuser.
     Barrier,
 }
+
+/// A connection with or without TLS.
+pub(crate) type Stream = Box<dyn Wire>;
+
+pub(crate) trait Wire: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Wire for T {}
 
 /// Opens connections to one server.
 #[derive(Debug, Clone)]
@@ -162,17 +175,27 @@ impl Connector {
 
     /// Logs in. After a refusal it tries once more if the password or a certificate has changed.
     pub(crate) async fn open(&self, session: Session) -> Result<Connection, Error> {
+        self.open_in(DATABASE, session).await
+    }
+
+    /// As [`Self::open`], at another database.
+    pub(crate) async fn open_in(
+        &self,
+        database: &str,
+        session: Session,
+    ) -> Result<Connection, Error> {
         let has_changed =
             || self.login.has_changed() | self.tls.as_ref().is_some_and(Tls::has_changed);
-        match self.open_once(session).await {
+        match self.open_once(database, session).await {
             Err(Error::Connection(ConnectionError::Denied(Denial::Login(_)))) if has_changed() => {
-                self.open_once(session).await
+                self.open_once(database, session).await
             }
             opened => opened,
         }
     }
 
-    async fn open_once(&self, session: Session) -> Result<Connection, Error> {
+    /// A connection to the server, with its TLS, and its source port.
+    pub(crate) async fn stream(&self) -> Result<(Stream, u16), Error> {
         let address = Address::of(&self.endpoint);
         let until = Instant::now() + self.connect_within;
         if let Some(owner) = &self.owner {
@@ -180,22 +203,27 @@ impl Connector {
         }
         let stream = address.connect(until).await?;
         let port = stream.local_addr().map_or(0, |own| own.port());
-        within(self.answer_within, async {
-            match &self.tls {
-                Some(tls) => {
-                    self.log_in(secure(stream, tls, address.host).await?, port, session)
-                        .await
-                }
-                None => self.log_in(stream, port, session).await,
-            }
-        })
+        let Some(tls) = &self.tls else {
+            return Ok((Box::new(stream), port));
+        };
+        let securing = async { Ok(secure(stream, tls, address.host).await?) };
+        Ok((Box::new(within(self.answer_within, securing).await?), port))
+    }
+
+    async fn open_once(&self, database: &str, session: Session) -> Result<Connection, Error> {
+        let (stream, port) = self.stream().await?;
+        within(
+            self.answer_within,
+            self.log_in(stream, port, database, session),
+        )
         .await
     }
 
     async fn log_in(
         &self,
-        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        stream: Stream,
         port: u16,
+        database: &str,
         session: Session,
     ) -> Result<Connection, Error> {
         let (name, options): (_, &[&str]) = match session {
@@ -211,7 +239,7 @@ impl Connector {
         config
             .user(&self.login.username)
             .password(self.login.secret().unwrap_or_default())
-            .dbname(DATABASE)
+            .dbname(database)
             .application_name(name)
             .options(options.join(" "))
             // The stream has its TLS already.
@@ -236,6 +264,10 @@ impl Connector {
                 warned.fetch_or(matches!(message, AsyncMessage::Notice(_)), Ordering::SeqCst);
             }
         });
+        // The statements of a step are too short for that timeout, and a failover waits for them.
+        if major >= Some(17) && session != Session::Steps {
+            client.batch_execute(sql::NO_TRANSACTION_TIMEOUT).await?;
+        }
         Ok(Connection {
             client,
             port,
@@ -268,6 +300,9 @@ async fn secure(
     let name = name.map_err(|why| refused(&why))?;
     let secured = tls.connector().connect(name, stream).await;
     secured.map_err(|why| match why.kind() == std::io::ErrorKind::InvalidData {
+        true if why.to_string().contains("UnsupportedCertVersion") => refused(
+            &"the server's certificate is of version 1, and so has no subjectAltName. Issue it again with one",
+        ),
         true => refused(&why),
         false => broken(why),
     })
@@ -326,6 +361,10 @@ fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Error> {
 impl Connection {
     pub(crate) fn is_open(&self) -> bool {
         !self.client.is_closed()
+    }
+
+    pub(crate) fn answering_within(self, within: Duration) -> Self {
+        Self { within, ..self }
     }
 
     /// Waits until the server has ended the session.
@@ -428,7 +467,7 @@ impl Connection {
         };
         let files = match depth {
             Depth::Usual | Depth::WithRetention => None,
-            Depth::Whole => Some(self.ask(&sql::config_files()).await?),
+            Depth::Whole => Some(self.config_files().await?),
         };
         Ok(Snapshot {
             server,
@@ -497,6 +536,20 @@ impl Connection {
                 "the history file of timeline {timeline} is damaged"
             ))
         })
+    }
+
+    async fn config_files(&self) -> Result<ConfigFiles, Error> {
+        let mut files: ConfigFiles = self.ask(&sql::config_files()).await?;
+        // That question fails if the server cannot open the file.
+        let of_admissions = match self.ask(&sql::files::admission_error()).await {
+            Err(
+                Error::Statement { message, .. }
+                | Error::Connection(ConnectionError::Denied(Denial::Rights(message))),
+            ) => Some(message),
+            answer => answer?,
+        };
+        files.error = files.error.or(of_admissions);
+        Ok(files)
     }
 
     async fn retention(&self, server: &Server) -> Result<Retention, Error> {

@@ -1,4 +1,4 @@
-//! The driver of PostgreSQL 15 to 18: how the agent promotes, fences and attaches a server.
+//! The driver of PostgreSQL 15 to 19: how the agent promotes, fences and attaches a server.
 //!
 //! `read.rs` asks the server, and `memory.rs` turns the answers into `facts/`. `plan/` chooses each
 //! step from those, and `run/` takes it. `sql/` has every statement that the agent sends, and
@@ -24,10 +24,13 @@
 //! * Each process is a new run. A primary that syncs each commit continues its earlier run if it
 //!   comes back with a position that it had a few seconds before.
 //! * Every instance keeps the WAL that the others and the archive need (`plan/slots.rs`).
+//!   `facts/left_behind.rs` lists what a move loses all the same.
 
+mod admission;
 mod barrier;
 mod connection;
 mod conninfo;
+mod data_files;
 mod facts;
 mod host;
 mod machine;
@@ -91,6 +94,8 @@ struct Postgres {
     /// The connection to the primary that the instance is being attached to.
     upstream: Option<(Endpoint, Connection)>,
     primary_watch: Option<PrimaryWatch>,
+    /// None until the server has answered.
+    data_watch: Option<data_files::DataWatch>,
     upkeep: Every,
     /// A clone of the one that the supervisor's probe uses.
     writer: run::probe::MessageWriter,
@@ -122,6 +127,7 @@ fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsErro
         own: None,
         upstream: None,
         primary_watch: None,
+        data_watch: None,
         upkeep: Every::default(),
         writer,
         exit,
@@ -194,6 +200,14 @@ impl Database for Postgres {
     async fn answers(&mut self, primary: &Endpoint) -> bool {
         let opened = self.connector.to(primary).open(Session::Other).await;
         opened.err().is_none_or(|why| why.is_answer())
+    }
+
+    async fn restart(&mut self, access: &WriteAccess) -> Result<(), StoreError> {
+        // The operator may have changed the files a moment ago.
+        self.upkeep = Every::default();
+        let reading = self.read(Purpose::Observation).await?;
+        let step = self.shell.memory().restart_step(&reading)?;
+        shell::run(self, &step, &reading, access).await
     }
 
     async fn changed(&mut self) {

@@ -3,6 +3,7 @@
 
 mod calls;
 mod lag;
+mod losses;
 mod report;
 mod steps;
 
@@ -16,12 +17,14 @@ use tenure_agent::driver::runs::{LoadedData, ProcessChange, WriteKeeping};
 use tenure_agent::driver::shell::DriverMemory as _;
 use tenure_client::store::StoreError;
 use tenure_core::failover::store::{Aspect, Goal, Observation};
+use tenure_core::records::LeftBehind;
 use tenure_core::values::{Endpoint, Epoch, Millis, Moment, Position};
 
+use crate::facts::files::{ConfigFiles, DataFiles};
 use crate::facts::history::History;
 use crate::facts::jobs::{Job, JobOutput, Jobs};
 use crate::facts::names::slot_of_name;
-use crate::facts::snapshot::{ConfigFiles, Setting, Snapshot};
+use crate::facts::snapshot::{Retention, Setting, Snapshot};
 use crate::facts::wal::Lsn;
 use crate::facts::{
     Facts, Known, Layout, Notes, Postmaster, Reading, Replacement, Role, ServerState,
@@ -39,6 +42,8 @@ const SLOT_KEPT_FOR: Millis = Millis(30 * 60_000);
 const HANDS_OVER_FOR: Millis = Millis(5_000);
 /// A server that keeps exiting after a rewind or a copy gets another copy after this many starts.
 const STARTS_MAX: u32 = 4;
+/// After this many rewinds and copies that have not opened, the data are not the cause.
+const REPLACEMENTS_MAX: u32 = 2;
 /// After this time, a server that has not opened may be waiting for WAL that will never come.
 const OPENS_WITHIN: Millis = Millis(2_000);
 
@@ -91,8 +96,15 @@ struct OfProcess {
     tail: Option<(Lsn, Option<SavedWrites>)>,
     unused_slots: BTreeMap<String, Moment>,
     lag: lag::ReplayLag,
-    archiver_fails_at: Option<String>,
+    has_streamed: bool,
+    /// The latest answers to the questions that are asked less often.
+    retention: Option<Retention>,
     files: ConfigFiles,
+    data_files: DataFiles,
+    /// Whether the present switchover has had its own look for unlogged tables.
+    has_had_last_look: bool,
+    /// What the leader was last told that a move would lose.
+    reported_losses: LeftBehind,
     /// The latest reading.
     latest: Option<Snapshot>,
 }
@@ -118,6 +130,10 @@ pub(crate) struct Memory {
     starting_since: Option<Moment>,
     /// The latest error with which only an operator can help.
     blocked: Option<(String, Moment)>,
+    /// How many rewinds and copies in a row have left a server that keeps exiting.
+    unopened: u32,
+    /// Why the copy that an operator has ordered was given up.
+    abandoned_copy: Option<String>,
 }
 
 impl Memory {
@@ -144,6 +160,8 @@ impl Memory {
             noted_at: None,
             starting_since: None,
             blocked: None,
+            unopened: 0,
+            abandoned_copy: None,
         }
     }
 
@@ -257,7 +275,10 @@ impl Memory {
                 })
             );
             if is_hopeless && self.known.jobs.may_begin(Job::Start) {
-                notes.replacement = Some(Replacement::Begun);
+                self.unopened = self.unopened.saturating_add(1);
+                if self.unopened < REPLACEMENTS_MAX {
+                    notes.replacement = Some(Replacement::Begun);
+                }
             }
         }
         if !matches!(state, ServerState::Unanswered(_)) {
@@ -277,14 +298,17 @@ impl Memory {
         self.see_process(&own, postmaster);
         self.see_role(&own, now);
         self.see_data(&own, now);
+        self.see_slots(&own);
+        if own.status.is_streaming() {
+            self.known.jobs.end_pause(Job::Restore);
+            self.process.has_streamed = true;
+        }
         if let Some(Ok(primary)) = &primary {
             self.primary = Some(primary.clone());
         }
         let process = &mut self.process;
-        if let Some(retention) = &own.retention {
-            process
-                .archiver_fails_at
-                .clone_from(&retention.archiver_fails_at);
+        if own.retention.is_some() {
+            process.retention.clone_from(&own.retention);
         }
         if let Some(files) = &own.files {
             process.files = files.clone();
@@ -295,7 +319,12 @@ impl Memory {
             .tail
             .clone()
             .filter(|(end, _)| *end == own.wal.replayed);
-        let of_primary = self.primary.as_ref().filter(|_| own.status.in_recovery);
+        let process = &self.process;
+        // The copy that replaces another cluster starts with the limits that it needs.
+        let is_followed = |primary: &&Snapshot| {
+            own.status.in_recovery && primary.server.system == own.server.system
+        };
+        let of_primary = self.primary.as_ref().filter(is_followed);
         Facts {
             is_settled: process.is_settled,
             is_promoting: process.promotion.is_some(),
@@ -305,6 +334,10 @@ impl Memory {
             lower_limits: of_primary.map_or(Vec::new(), |primary| {
                 own.lower_limits(&primary.server.limits)
             }),
+            is_raise_pending: of_primary
+                .is_some_and(|primary| process.files.raise_enough(&own, primary)),
+            has_unreported_losses: self.has_unreported_losses(&own),
+            restore_command: self.restore_command(),
             is_foreign: self.is_foreign(&own),
             abandoned_slots: self.abandoned_slots(&own, now),
             former: self.former.clone().or(deposal_due),
@@ -312,6 +345,14 @@ impl Memory {
             probe,
             own,
         }
+    }
+
+    /// The agent's empty value takes the place of one that `ALTER SYSTEM` has set.
+    fn restore_command(&self) -> Option<String> {
+        let found = self.notes().of_operator.found();
+        let former = found.and_then(|values| values.get(&Setting::RestoreCommand));
+        let command = self.process.files.restore_command.as_ref().or(former);
+        command.filter(|command| !command.is_empty()).cloned()
     }
 
     fn is_foreign(&self, own: &Snapshot) -> bool {
@@ -332,6 +373,7 @@ impl Memory {
             (self.process, self.handed_over, self.former) = (OfProcess::default(), None, None);
             (notes.is_start_due, notes.is_list_pending) = (false, false);
             jobs.forget(Job::Checkpoint);
+            self.unopened = 0;
         }
         jobs.end_pause(Job::Start);
         jobs.end_pause(Job::EndRecovery);

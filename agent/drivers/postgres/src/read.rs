@@ -9,13 +9,15 @@ use tenure_agent::driver::process::pid::LocalProcess;
 use tenure_agent::driver::shell::{DriverMemory as _, Tasks as _};
 use tenure_client::store::{Purpose, StoreError};
 use tenure_core::failover::Presence;
-use tenure_core::values::Endpoint;
+use tenure_core::failover::store::Aspect;
+use tenure_core::values::{Endpoint, Millis};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::Postgres;
 use crate::connection::{Connection, Connector, Depth, Error, Session};
+use crate::data_files::{DataWatch, unlogged_now};
 use crate::facts::jobs::{Job, JobOutput};
 use crate::facts::snapshot::Snapshot;
 use crate::facts::{Postmaster, ServerState};
@@ -158,8 +160,14 @@ impl Postgres {
         // because this call may be cancelled.
         let ended = self.ended_jobs();
         self.remember(|memory, now| memory.jobs_ended(ended, now));
+        let is_last_look = matches!(purpose, Purpose::Goal(_, Aspect::Pause))
+            && self.shell.memory().is_last_look_due();
+        if is_last_look {
+            self.look_for_unlogged().await;
+        }
         let depth = match purpose {
             Purpose::Observation if self.upkeep.is_due(UPKEEP_EVERY) => Depth::Whole,
+            Purpose::Goal(..) if is_last_look => Depth::WithRetention,
             Purpose::Observation | Purpose::Goal(..) => Depth::Usual,
         };
         let (mut own, mut postmaster) = match (self.read_own(depth).await, purpose) {
@@ -194,6 +202,7 @@ impl Postgres {
             }
         };
         self.explain_wait(&own);
+        self.hear_of_data_files();
         Ok(Answers::Running(Box::new(RunningAnswer {
             own,
             postmaster,
@@ -201,6 +210,22 @@ impl Postgres {
             probe: self.shell.supervisor().probe().status(),
             deposal_due: self.shell.supervisor().deposer.due(),
         })))
+    }
+
+    /// A table that has got its rows since the latest look would otherwise be emptied unasked.
+    async fn look_for_unlogged(&mut self) {
+        // A stuck primary is replaced whatever that loses, and would only delay this.
+        if self.shell.supervisor().probe().status().stalled == Millis(0) {
+            let unlogged = unlogged_now(&self.connector).await;
+            self.remember(|memory, _| memory.hear_last_look(unlogged));
+        }
+    }
+
+    fn hear_of_data_files(&mut self) {
+        let start = || DataWatch::start(self.connector.clone());
+        if let Some(found) = self.data_watch.get_or_insert_with(start).news() {
+            self.remember(|memory, _| memory.hear_of_data_files(found));
+        }
     }
 
     async fn read_primary(&mut self, primary: &Endpoint) -> Result<Snapshot, String> {

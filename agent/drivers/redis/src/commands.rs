@@ -375,6 +375,11 @@ pub(crate) fn show_acks(count: u32) -> Change {
     set_parameter(acks::PARAMETER, &acks::shown(count))
 }
 
+/// Saves the data as configured, and ends the process. Needs `+shutdown`.
+pub(crate) fn shut_down() -> Change {
+    Batch::of(&["SHUTDOWN"])
+}
+
 /// Makes the instance refuse every write, as a replica and as a primary. Needs `+config|set`.
 pub(crate) fn refuse_writes(max_lag_s: u64) -> Change {
     set_parameter("replica-read-only", "yes").and(require_replicas(FENCED, max_lag_s))

@@ -273,6 +273,10 @@ impl Database for Redis {
         supervisor.readiness.report(seen);
     }
 
+    async fn restart(&mut self, access: &WriteAccess) -> Result<(), StoreError> {
+        self.shut_down(access).await
+    }
+
     /// A process that was stopped still accepts connections, so only an answer counts. An error is
     /// an answer too. The answer of a restarted primary does not count: it takes no writes without
     /// its agent.

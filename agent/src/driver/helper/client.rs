@@ -65,6 +65,14 @@ impl Helper {
         self.run(Task::UndoSwap(aside), ANSWER_WITHIN, access).await
     }
 
+    /// Stops the server's unit, and starts it again.
+    ///
+    /// # Errors
+    /// The helper's failure, or the lack of an answer.
+    pub async fn restart(&self, within: Duration, access: &WriteAccess) -> Result<(), StoreError> {
+        self.run(Task::Restart, within, access).await
+    }
+
     /// Carries out a [`HelperTasks::Task`](super::HelperTasks::Task) of the driver.
     ///
     /// # Errors

@@ -37,6 +37,8 @@ pub(super) enum Task {
     },
     /// Puts the old data back after half a swap, and starts the server.
     UndoSwap(Aside),
+    /// Stops the server's unit, and starts it again.
+    Restart,
     /// One of the tasks that the driver defines.
     OfDriver(serde_json::Value),
 }

@@ -216,6 +216,7 @@ async fn carry_out<L: BackupTasks>(
             datadir::undo_half_a_swap(datadir, aside, access)?;
             call.systemctl("start").await
         }
+        Task::Restart => call.while_stopped(async { Ok(()) }).await,
         Task::OfDriver(_) => carry_out_own::<L>(task, call, stream).await,
     }
 }

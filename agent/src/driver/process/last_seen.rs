@@ -107,9 +107,10 @@ impl LastSeen {
                 Goal::Primary(_) => Observed::Writable,
                 Goal::Replica { .. } | Goal::Idle => Observed::Following { linked: false },
             },
-            StoreRequest::Reach { .. } | StoreRequest::Probe(_) | StoreRequest::Rebuild(_) => {
-                last.role
-            }
+            StoreRequest::Reach { .. }
+            | StoreRequest::Probe(_)
+            | StoreRequest::Rebuild(_)
+            | StoreRequest::Restart => last.role,
         };
     }
 

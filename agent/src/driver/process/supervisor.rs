@@ -162,7 +162,7 @@ impl Supervisor {
         self.managed |= match request {
             StoreRequest::Reach { aspect, .. } => *aspect != Aspect::Position,
             StoreRequest::Fence(_) => true,
-            StoreRequest::Probe(_) | StoreRequest::Rebuild(_) => false,
+            StoreRequest::Probe(_) | StoreRequest::Rebuild(_) | StoreRequest::Restart => false,
         };
         if !self.settings.needs_host_names {
             by_address(request, self.settings.connect_within).await;

@@ -80,6 +80,15 @@ pub trait Database: Tasks {
     /// Whether the instance at this endpoint answers.
     fn answers(&mut self, primary: &Endpoint) -> impl Future<Output = bool> + Send;
 
+    /// As [`Store::restart`](tenure_client::Store::restart).
+    ///
+    /// # Errors
+    /// Why the restart has not begun. A retry is safe.
+    fn restart(
+        &mut self,
+        access: &WriteAccess,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+
     /// As [`Store::changed`](tenure_client::Store::changed).
     fn changed(&mut self) -> impl Future<Output = ()> + Send {
         std::future::pending()

@@ -170,5 +170,6 @@ pub fn conclude<D: Database>(
 pub fn report<D: Database>(database: &mut D, facts: &FactsOf<D>) -> Observation {
     let mut seen = database.remember(|memory, now| memory.report(facts, now));
     database.complete(facts, &mut seen);
+    seen.facts.is_database = true;
     seen
 }

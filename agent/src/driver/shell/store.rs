@@ -82,7 +82,9 @@ where
     }
 
     fn report(&mut self, facts: Self::Facts) -> Observation {
-        super::report(&mut self.database, &facts)
+        let mut seen = super::report(&mut self.database, &facts);
+        seen.facts.run = Some(seen.run).filter(|run| *run != 0);
+        seen
     }
 
     fn repairs(facts: &Self::Facts, upkeep: Upkeep<'_>) -> Repairs<Self::Step> {
@@ -95,6 +97,10 @@ where
 
     fn rebuild(&mut self, epoch: Epoch) -> Result<(), StoreError> {
         super::rebuild(&mut self.database, epoch)
+    }
+
+    async fn restart(&mut self, access: &WriteAccess) -> Result<(), StoreError> {
+        self.database.restart(access).await
     }
 
     async fn changed(&mut self) {

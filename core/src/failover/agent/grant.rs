@@ -2,7 +2,7 @@
 //! directives say what each instance should be.
 
 use super::{Agent, AgentOutput, instance::Instance};
-use crate::failover::{DesiredRole, Directive, Grant, Pledger, lease};
+use crate::failover::{DesiredRole, Directive, Grant, OperatorOrder, Pledger, lease};
 use crate::recovery::{Allegiance, LeaderContact};
 use crate::values::{Endpoint, Epoch, Member, Millis, Moment, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -206,9 +206,10 @@ impl Instance {
         if self.answers.reaches != directive.successor {
             self.answers.reaches = None;
         }
+        let order = directive.operator_order.map(OperatorOrder::number);
         self.answers
-            .rebuild
-            .take_if(|rebuild| Some(rebuild.order) != directive.rebuild);
+            .operator_order
+            .take_if(|answer| Some(answer.order) != order);
         if directive.survey.is_none() {
             self.answers.surveyed = None;
         }

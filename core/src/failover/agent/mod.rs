@@ -73,6 +73,9 @@ enum Leaving {
 /// store may forget its position in a restart, and its data would then have to be set aside.
 const FOLLOWS_WITHIN: Millis = Millis(1_000);
 
+/// An agent whose heartbeat is this late has been absent.
+const ABSENT_AFTER: Millis = Millis(200);
+
 impl Agent {
     /// Starts with the state that an earlier agent process saved.
     ///
@@ -126,8 +129,12 @@ impl Agent {
             pledge_max: start.lease,
             lifecycle: None,
         });
+        let mut instances = BTreeMap::from_iter(start.services.iter().map(instance));
+        for instance in instances.values_mut() {
+            instance.note_return(now, rules.lease);
+        }
         Self {
-            instances: start.services.iter().map(instance).collect(),
+            instances,
             sequence: 1,
             sent: VecDeque::new(),
             next_beat: now,
@@ -161,6 +168,12 @@ impl Agent {
     ) {
         let (mut done, mut scopes) = (Vec::new(), Vec::new());
         let mut has_seen_all = false;
+        let last_ran = self.sent.back().map_or(now, |(_, at)| *at);
+        if now.since(last_ran) >= self.rules.heartbeat.plus(ABSENT_AFTER) {
+            for instance in self.instances.values_mut() {
+                instance.note_return(now, self.rules.lease);
+            }
+        }
         for input in inputs {
             // If a timer is due, other instances may have changed too. Then the agent looks at all
             // of them, once.
@@ -300,6 +313,22 @@ impl Agent {
     #[must_use]
     pub fn lags(&self, service: &ServiceName) -> bool {
         self.instances.get(service).is_some_and(Instance::lags)
+    }
+
+    /// Whether the instance of a service was a replica in sync when its primary failed, and has no
+    /// other one to follow yet.
+    #[must_use]
+    pub fn awaits_primary(&self, service: &ServiceName) -> bool {
+        let own = self.start.member.node;
+        self.instances.get(service).is_some_and(|instance| {
+            let was_in_sync = instance.membership_record.as_ref().is_some_and(|record| {
+                record.in_sync.contains(&own)
+                    && record.primary.is_some_and(|primary| primary.node != own)
+            });
+            was_in_sync
+                && (instance.goal == Some(Goal::Idle)
+                    || instance.answers.sees_primary == Some(false))
+        })
     }
 
     /// One request that promises nothing for each agent whose pledges a primary of this node would

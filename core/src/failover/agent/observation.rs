@@ -3,7 +3,7 @@
 use super::{KnownData, instance::Instance};
 use crate::failover::store::{Conclusion, Observed, Promotion, StoreReport};
 use crate::failover::{InstanceStatus, Presence, Surveyed, Writes};
-use crate::records::{Health, InstanceFacts, InstanceRole, Report};
+use crate::records::{Health, InstanceFacts, InstanceRole, Report, StopReason};
 use crate::values::{Epoch, Millis, Moment, Position, ServiceName};
 
 /// A driver that hangs makes no new observation. So the test write of an older one counts as
@@ -39,6 +39,16 @@ impl Instance {
             self.seen.has_restarted = true;
             // The answer is about the data of the process before.
             self.answers.surveyed = None;
+        }
+        // The fence has left the process running, so a later exit is not the agent's work.
+        if run != 0
+            && !self.seen.has_restarted
+            && self.report.seen.presence == Presence::Running
+            && !self.is_fencing()
+        {
+            self.seen
+                .stopped_for
+                .take_if(|why| *why == StopReason::Lease);
         }
         if other || self.report.seen.presence == Presence::Exited {
             self.let_go(next);
@@ -119,6 +129,7 @@ impl Instance {
             facts: InstanceFacts {
                 from_agent: true,
                 lags: self.lags(),
+                stopped_for: self.seen.stopped_for,
                 ..self.report.seen.facts.clone()
             },
         }
@@ -177,7 +188,7 @@ impl Instance {
             },
             sees_primary: self.answers.sees_primary,
             reaches: self.answers.reaches.clone(),
-            rebuild: self.answers.rebuild.clone(),
+            operator_order: self.answers.operator_order.clone(),
             surveyed,
             returned: self.answers.returned.clone(),
             storage_node: self.storage_node.clone(),

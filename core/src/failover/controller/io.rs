@@ -2,7 +2,7 @@
 
 use crate::failover::decision::{Blocker, Notice};
 use crate::failover::{Grant, Heartbeat};
-use crate::records::NodeRef;
+use crate::records::{Discard, NodeRef};
 use crate::state::{Command, Outcome};
 use crate::values::{Epoch, Member, Moment, NodeId, Note, ServerId, ServiceName};
 use std::collections::BTreeSet;
@@ -83,6 +83,8 @@ pub enum OperatorRequest {
         service: ServiceName,
         /// The node to move to. The controller chooses when this is None.
         to: Option<NodeRef>,
+        /// What the move may lose, beyond what the policy accepts.
+        discard: Discard,
         /// The operator's reason.
         reason: Note,
     },
@@ -120,6 +122,15 @@ pub enum OperatorRequest {
         /// The replica's node.
         replica: NodeRef,
     },
+    /// Restart one instance. The answer comes once its agent has begun that.
+    Restart {
+        /// The service of the instance.
+        service: ServiceName,
+        /// The instance's node.
+        node: NodeRef,
+        /// What the restart of a primary may lose, beyond what the policy accepts.
+        discard: Discard,
+    },
 }
 
 impl OperatorRequest {
@@ -130,7 +141,8 @@ impl OperatorRequest {
             Self::Switchover { service, .. }
             | Self::Failover { service, .. }
             | Self::Reseed { service, .. }
-            | Self::Rebuild { service, .. } => service,
+            | Self::Rebuild { service, .. }
+            | Self::Restart { service, .. } => service,
         }
     }
 }

@@ -7,7 +7,7 @@ use super::{
     service::View,
 };
 use crate::failover::controller::times::LOAD_EVERY;
-use crate::records::{Health, Instance, InstanceFacts, Report};
+use crate::records::{Health, Instance, InstanceFacts, Report, Uncarried};
 use crate::state::Command;
 use crate::values::limits::BATCH_COMMANDS_MAX;
 use crate::values::{Member, Millis, Moment, NodeId, Note, ServiceName};
@@ -48,7 +48,7 @@ impl Reports {
             };
             let key = key_of(now);
             let rested = |at: &Moment| ctx.now.since(*at) >= LOAD_EVERY;
-            let report = to_be_logged(&now.report, &status.report);
+            let report = to_be_logged(ctx, &now.report, &status.report);
             let differs = is_transition(now, member, &report)
                 || (has_other_details(&now.report, &report)
                     && self.proposed_at.get(&key).is_none_or(rested));
@@ -222,13 +222,23 @@ fn answers_replicas(ctx: Context<'_>, cluster: &Cluster, instance: &Instance) ->
 
 /// A restarted agent knows nothing at first. Only a working instance can take back that it wrote
 /// alone.
-fn to_be_logged<'a>(logged: &Report, report: &'a Report) -> Cow<'a, Report> {
+fn to_be_logged<'a>(ctx: Context<'_>, logged: &Report, report: &'a Report) -> Cow<'a, Report> {
     let mut report = Cow::Borrowed(report);
     if logged.facts.wrote_alone && !report.health.serves() {
         report.to_mut().facts.wrote_alone = true;
     }
-    if report.facts.is_cut_short {
-        report.to_mut().facts.is_cut_short = false;
+    // The receipt of a failover names what the primary had before its crash.
+    if !report.is_in_role() && report.facts.left_behind != logged.facts.left_behind {
+        let kept = logged.facts.left_behind.clone();
+        report.to_mut().facts.left_behind = kept;
+    }
+    if report.facts.is_cut_short || report.facts.stopped_for.is_some() {
+        let facts = &mut report.to_mut().facts;
+        (facts.is_cut_short, facts.stopped_for) = (false, None);
+    }
+    if report.facts.need_level_2() && !ctx.state.has_level(2) {
+        let facts = &mut report.to_mut().facts;
+        (facts.left_behind, facts.run, facts.restart) = (None, None, None);
     }
     report
 }
@@ -246,9 +256,16 @@ fn is_transition(now: &Instance, member: Member, report: &Report) -> bool {
         || logged.facts.ended != facts.ended
         || logged.facts.wrote_alone != facts.wrote_alone
         || logged.facts.lags != facts.lags
+        || logged.facts.run != facts.run
+        || logged.facts.restart != facts.restart
+        || !kinds(&logged.facts).eq(kinds(facts))
         // Otherwise an upgrade could be finalized just after this agent was rolled back, which
         // would lock it out.
         || logged.facts.feature_level() != facts.feature_level()
+}
+
+fn kinds(facts: &InstanceFacts) -> impl Iterator<Item = &Uncarried> {
+    facts.left_behind.iter().flat_map(BTreeMap::keys)
 }
 
 /// Whether a report differs in something that may wait. The test write changes all the time, and

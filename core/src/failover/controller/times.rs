@@ -79,7 +79,7 @@ pub(crate) const PAUSE_AGAIN_AFTER: Millis = Millis(60_000);
 /// The interval between two measurements of a service.
 pub(crate) const MEASURE_LAG_EVERY: Millis = Millis(400);
 /// How long the leader waits for the agent, which may be in the middle of another request.
-pub(crate) const REBUILD_ANSWERED_WITHIN: Millis = Millis(5_000);
+pub(crate) const ORDER_ANSWERED_WITHIN: Millis = Millis(5_000);
 
 // ----- Copies -----
 

@@ -1,7 +1,7 @@
 //! Blockers: why the leader does not act.
 
 use super::{Activity, SwitchoverStep};
-use crate::records::{Health, Mode, NodeRef, PassedOver, Subject};
+use crate::records::{Discard, Health, LeftBehind, Mode, NodeRef, PassedOver, Subject};
 use crate::state::Reject;
 use crate::values::{Epoch, Millis, NodeName, Note, ServiceName, Unknown};
 use serde::{Deserialize, Serialize};
@@ -96,13 +96,18 @@ pub enum Blocker {
     Unfit { node: NodeName, why: PassedOver },
     /// The named node is the primary.
     AlreadyPrimary { node: NodeName },
-    /// A replica is rebuilt only from a primary that has its role, and the named node is none.
+    /// A replica is rebuilt or restarted only under a primary that has its role, and `node` is
+    /// none.
     NoSource { service: ServiceName, node: NodeName },
-    /// Without this replica, too few would be left to acknowledge writes during its rebuild.
+    /// Without this replica, too few would be left to acknowledge writes while it is away.
     NotSpare { node: NodeName },
     /// The replica's agent has not accepted the order to rebuild it. `why` quotes the agent, and is
     /// empty without an answer.
     NotRebuilt { node: NodeName, why: Note },
+    /// The same, for an order to restart.
+    NotRestarted { node: NodeName, why: Note },
+    /// A planned change would lose these things, beside those that the operator has `accepted`.
+    WouldLose { service: ServiceName, lost: LeftBehind, accepted: Discard },
     /// The node named as first primary is silent, or its instance does not run.
     NotRunning { node: NodeName },
     /// The instance named as first primary does not serve. `why` quotes its agent.
@@ -202,6 +207,8 @@ impl Blocker {
             | Self::NoSource { .. }
             | Self::NotSpare { .. }
             | Self::NotRebuilt { .. }
+            | Self::NotRestarted { .. }
+            | Self::WouldLose { .. }
             | Self::NotRunning { .. }
             | Self::FirstIsEmpty { .. }
             | Self::FirstLacksData { .. }

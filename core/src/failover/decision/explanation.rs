@@ -1,7 +1,7 @@
 //! What `explain` and `what-if` report.
 
 use crate::failover::{Presence, PrimaryState};
-use crate::records::{Cause, Health, Mode, TestWrite};
+use crate::records::{Cause, Health, Mode, TestWrite, Uncarried};
 use crate::values::{Epoch, Millis, NodeName, Note, Unknown};
 use serde::{Deserialize, Serialize};
 
@@ -123,6 +123,8 @@ pub enum Fact {
     },
     /// The lease that the service's policy sets.
     Lease { lease: Millis },
+    /// The forecast change of primary would lose this. `what` quotes an agent.
+    LeftBehind { kind: Uncarried, what: Note },
 }
 
 impl From<Unknown> for Fact {

@@ -146,6 +146,8 @@ pub enum StoreRequest {
     /// Note that an operator has given up the instance's data. When it is next told to follow the
     /// primary of this epoch, it copies all data from there.
     Rebuild(Epoch),
+    /// Begin to stop the store in order, and to start it again. It takes no writes afterwards.
+    Restart,
 }
 
 impl StoreRequest {
@@ -163,7 +165,11 @@ impl StoreRequest {
                 goal: Goal::Primary(goal),
                 aspect,
             } => Some((goal, *aspect)),
-            Self::Reach { .. } | Self::Fence(_) | Self::Probe(_) | Self::Rebuild(_) => None,
+            Self::Reach { .. }
+            | Self::Fence(_)
+            | Self::Probe(_)
+            | Self::Rebuild(_)
+            | Self::Restart => None,
         }
     }
 

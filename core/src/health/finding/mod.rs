@@ -22,7 +22,7 @@ use crate::access::AccessProblem;
 use crate::failover::decision::{Activity, Blocker, Lag, NodeProblem};
 use crate::records::{
     Cause, Completeness, Health, HistoryEvent, Instance, InstanceRole, Lifecycle, NodeRef,
-    PassedOver, PinKind, Scope, ServerStatus, Subject,
+    PassedOver, PinKind, Scope, ServerStatus, StopReason, Subject, Uncarried,
 };
 use crate::state::State;
 use crate::values::count;
@@ -220,6 +220,16 @@ pub enum Problem {
         node: NodeRef,
         tail: Note,
     },
+    /// A change of primary would lose this, and the policy does not accept that. `to` is the only
+    /// successor for which that holds, if there is one. `what` quotes an agent.
+    WouldLose {
+        to: Option<NodeName>,
+        kind: Uncarried,
+        what: Note,
+    },
+    /// The change of primary to `epoch` has lost a part of the log that the archive lacks. It lasts
+    /// until an operator reviews that receipt.
+    ArchiveGap { epoch: Epoch, what: Note },
     /// A server cannot find its data directory, for this reason.
     DirectoryLost(String),
     /// This many more troubles of instances are not listed.
@@ -296,6 +306,9 @@ pub enum Problem {
         /// What a program has said about its own failure. Its exit may be only the result of that.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         program_failure: Option<Note>,
+        /// Why the old primary's own agent has stopped it, if it has.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        stopped_for: Option<StopReason>,
         completeness: Completeness,
     },
     /// The primary before `epoch` has come back with writes that its successor lacks. `tail` quotes
@@ -664,13 +677,24 @@ impl State {
                 at: receipt.stamp,
                 cause: receipt.account.cause,
                 program_failure: receipt.account.program_failure().cloned(),
+                stopped_for: receipt.account.stopped_for(),
                 completeness: receipt.account.completeness.clone(),
             });
         let amended = self.receipts(service).filter(|receipt| receipt.amended);
         let lost = amended.flat_map(|receipt| self.set_aside_in(receipt));
+        let open = self.receipts(service).filter(|receipt| !receipt.reviewed);
+        let gaps = open.flat_map(|receipt| {
+            let all = receipt.account.left_behind();
+            all.filter(|(kind, _)| kind.breaks_restores())
+                .map(|(_, what)| Problem::ArchiveGap {
+                    epoch: receipt.epoch,
+                    what: what.clone(),
+                })
+        });
         moved
             .into_iter()
             .chain(lost)
+            .chain(gaps)
             .map(|problem| problem.of(service.into(), Warning))
     }
 

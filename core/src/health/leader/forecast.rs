@@ -2,7 +2,7 @@
 
 use crate::failover::controller::service::choice::choose_automatically;
 use crate::failover::controller::service::{
-    ServiceState, View, candidates, replicas, restraint, serving,
+    ServiceState, View, candidates, left_behind, replicas, restraint, serving,
 };
 use crate::failover::decision::{Blocker, Fact, ProofGap, Replica, Unusable};
 use crate::failover::{InstanceStatus, Presence, Writes};
@@ -59,11 +59,16 @@ impl ServiceState {
         let most = decision
             .as_ref()
             .map_or(most, |to| most.plus(self.apply_lag(view, *to)));
+        let mut facts = facts(view, &self.observed);
+        let losses = decision
+            .iter()
+            .flat_map(|to| left_behind::of_move(view, *to));
+        facts.extend(losses.map(|(kind, what)| Fact::LeftBehind { kind, what }));
         Some(Forecast {
             service: view.name.clone(),
             outage_ms: decision.is_ok().then_some((least.0, most.0)),
             decision,
-            facts: facts(view, &self.observed),
+            facts,
         })
     }
 
@@ -222,6 +227,17 @@ impl ServiceState {
             return Err(Blocker::MayLiveOnPledges { service, node });
         }
         self.has_spare(view, primary, to, lost)?;
+        // The survey may find any replica to be the most advanced one.
+        let is_refusing = |node: &NodeId| {
+            !lost.contains(node)
+                && replicas::acknowledges(view, &self.observed, *node)
+                && view
+                    .others()
+                    .any(|from| paths::obstacle(view, from, *node).is_some())
+        };
+        for other in view.others().filter(is_refusing) {
+            self.has_spare(view, primary, other, lost)?;
+        }
         would_serve(view, primary, to)?;
         Ok(to)
     }

@@ -4,7 +4,7 @@
 use crate::failover::Writes;
 use crate::failover::controller::service::observed::Observed;
 use crate::failover::controller::service::{
-    ServiceState, Stage, View, replicas, restraint, roll_call, serving, start,
+    ServiceState, Stage, View, left_behind, replicas, restraint, roll_call, serving, start,
 };
 use crate::failover::decision::{Activity, Replica, ReplicaState, SwitchoverStep};
 use crate::health::adoption::AdoptionProgress;
@@ -47,7 +47,7 @@ impl ServiceState {
         let lagging = view
             .others()
             .filter_map(|node| lag_problem(view, &self.observed, node));
-        let problems = bounded(lagging.chain(paths::problems(view)));
+        let problems = bounded(lagging.chain(paths::problems(view)).chain(losses(view)));
         found.extend(problems.map(|problem| problem.of(view.name.into(), Severity::Warning)));
         ServiceHealth {
             findings: found,
@@ -243,5 +243,27 @@ fn lag_problem(view: &View<'_>, observed: &Observed, node: NodeId) -> Option<Pro
         node: view.ctx.name_of(node),
         lag,
         limit,
+    })
+}
+
+/// What a change of primary would lose without the policy's consent. A service that has not started
+/// shows it too, so that `tenure adopt` names it.
+fn losses(view: &View<'_>) -> impl Iterator<Item = Problem> {
+    view.nodes().flat_map(move |node| {
+        let is_successor = view.primary_node().is_some_and(|primary| primary != node);
+        let list = match view.primary_node() {
+            Some(_) if is_successor && replicas::is_reader(view, node) => None,
+            Some(_) => Some(left_behind::of_instance(view, node)),
+            None => view.facts(node).and_then(|facts| facts.left_behind.clone()),
+        };
+        let unaccepted = list
+            .into_iter()
+            .flatten()
+            .filter(move |(kind, _)| !view.policy.discards(*kind));
+        unaccepted.map(move |(kind, what)| Problem::WouldLose {
+            to: is_successor.then(|| view.ctx.name_of(node)),
+            kind,
+            what,
+        })
     })
 }

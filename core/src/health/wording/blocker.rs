@@ -8,7 +8,7 @@ use crate::failover::decision::{
     Blocker, BlockerKind, Missing, ProofGap, SwitchoverStep, Unusable,
 };
 use crate::health::{RunbookCode, runbook};
-use crate::records::{Mode, PassedOver, Subject};
+use crate::records::{Discard, Mode, PassedOver, Subject};
 use crate::values::grammar::{agreeing, counted, listed};
 use crate::values::{NodeName, ServiceName};
 use std::fmt::{self, Display, Formatter};
@@ -243,18 +243,26 @@ impl Blocker {
             Self::Unfit { node, why } => format!("{node} cannot become primary, because it {why}."),
             Self::AlreadyPrimary { node } => format!("{node} is the primary already."),
             Self::NoSource { service, node } => {
-                format!(
-                    "A replica can only be rebuilt from the working primary of {service}, and {node} is not that."
-                )
+                format!("That needs the working primary of {service}, and {node} is not that.")
             }
             Self::NotSpare { node } => format!(
-                "Writes would stop while {node} is rebuilt, because too few other replicas are in sync."
+                "Writes would stop while {node} is away, because too few other replicas are in sync."
             ),
             Self::NotRebuilt { node, why } => {
                 format!(
                     "The agent of {node} has not confirmed that it will replace its data.{}",
                     quoted(why)
                 )
+            }
+            Self::NotRestarted { node, why } => {
+                format!(
+                    "The agent of {node} has not begun the restart.{}",
+                    quoted(why)
+                )
+            }
+            Self::WouldLose { service, lost, .. } => {
+                let lost = Vec::from_iter(lost.values());
+                format!("{service} would lose {}.", listed(&lost))
             }
             Self::NotRunning { node } => {
                 format!("The database on {node} is not running, or its agent is silent.")
@@ -445,7 +453,13 @@ fn advice(blocker: &Blocker) -> Option<String> {
             format!("Run `tenure explain {service}` to see the primary and its state.")
         }
         Blocker::NotSpare { .. } => "Bring another replica into sync first.".to_owned(),
-        Blocker::NotRebuilt { node, .. } => format!("Check the log of the agent on {node}."),
+        Blocker::NotRebuilt { node, .. } | Blocker::NotRestarted { node, .. } => {
+            format!("Check the log of the agent on {node}.")
+        }
+        Blocker::WouldLose { lost, accepted, .. } => format!(
+            "To accept that, give `--discard {}` to `tenure switchover` or `tenure service restart`.",
+            Discard::from_iter(lost.keys().copied().chain(accepted.kinds()))
+        ),
         Blocker::NotServing { service, .. } => {
             format!("To replace it, run `tenure failover {service}`.")
         }

@@ -175,6 +175,7 @@ impl Display for Fact {
                 if *met { "" } else { "not " }
             ),
             Self::Lease { lease } => write!(f, "the policy gives the primary a lease of {lease}"),
+            Self::LeftBehind { what, .. } => write!(f, "the move would lose {what}"),
         }
     }
 }

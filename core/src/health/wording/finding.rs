@@ -7,7 +7,7 @@ use crate::failover::decision::NodeProblem;
 use crate::health::adoption::{AdoptionProgress, AdoptionStep};
 use crate::health::zones::QuorumForecast;
 use crate::health::{Finding, Problem};
-use crate::records::{Health, Lifecycle, Subject};
+use crate::records::{Health, Lifecycle, StopReason, Subject};
 use crate::values::grammar::capitalized;
 use crate::values::grammar::{agreeing, counted, listed, size, until};
 use std::fmt::{self, Display, Formatter};
@@ -257,6 +257,7 @@ impl Display for Finding {
                 at,
                 cause,
                 program_failure,
+                stopped_for,
                 completeness,
             } => write!(
                 f,
@@ -264,7 +265,9 @@ impl Display for Finding {
                  --epoch {epoch}`, then clear this warning with `tenure service review {service}`.",
                 match program_failure {
                     Some(why) => format!("its primary reported a failure ({why})"),
-                    None => cause.clause().to_owned(),
+                    None => stopped_for
+                        .map_or(cause.clause(), StopReason::clause)
+                        .to_owned(),
                 },
                 epoch = epoch.as_argument()
             ),
@@ -280,6 +283,26 @@ impl Display for Finding {
                  then run `tenure service review {service}`.",
                 quoted(tail),
                 epoch = epoch.as_argument()
+            ),
+            Problem::WouldLose { to, kind, what } => {
+                let to = to
+                    .as_ref()
+                    .map(|to| format!(" to {to}"))
+                    .unwrap_or_default();
+                write!(f, "A move of the primary of {name}{to} would lose {what}. ")?;
+                match kind.breaks_restores() {
+                    true => write!(f, "Repair the archiver."),
+                    false => write!(
+                        f,
+                        "A switchover is refused until you add {} to its policy `discard`, with `tenure service set`.",
+                        kind.name()
+                    ),
+                }
+            }
+            Problem::ArchiveGap { epoch, what } => write!(
+                f,
+                "The archive of {name} may have a gap, because epoch {epoch:#} began without {what}. No older backup \
+                 restores past a gap. Take a new backup, then run `tenure service review {name}`."
             ),
             Problem::DataReplaced { node, tail } => write!(
                 f,

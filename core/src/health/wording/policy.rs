@@ -1,6 +1,6 @@
 //! The error messages for invalid settings.
 
-use crate::records::{ModeError, PolicyError};
+use crate::records::{Discard, DiscardError, ModeError, PolicyError, Uncarried};
 use crate::values::Period;
 use std::fmt;
 
@@ -11,6 +11,13 @@ impl fmt::Display for ModeError {
             "mode must be strict, synchronous or asynchronous, with an optional number as in strict:2, not {:?}",
             self.0
         )
+    }
+}
+
+impl fmt::Display for DiscardError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let all = Discard::from_iter(Uncarried::ALL);
+        write!(f, "discard takes some of {all}, not {:?}", self.0)
     }
 }
 
@@ -46,6 +53,11 @@ impl fmt::Display for PolicyError {
             } => write!(
                 f,
                 "{setting} is {value}, but cannot be more than {other}, which is {most}"
+            ),
+            Self::OnlyEachTime { kind } => write!(
+                f,
+                "a policy cannot discard {0}, because that breaks restores. Give `--discard {0}` to one switchover",
+                kind.name()
             ),
             Self::NeedsData { setting } => {
                 write!(f, "a stateless service has no data, so leave {setting} out")

@@ -3,12 +3,13 @@
 use super::aside;
 use crate::records::{
     Account, Cause, Completeness, Considered, Evidence, FenceProof, PassedOver, Phase, Receipt,
-    Rejoin, Returned,
+    Rejoin, Returned, StopReason,
 };
 use crate::values::grammar::listed;
 use std::fmt::{self, Display, Formatter};
 
 const INTERIM: &str = "the new primary takes no writes, and only passes its data on to an instance that may be primary";
+const PAUSED: &str = "paused its writes, and had none that the new primary lacks";
 const RESEEDED: &str = "an operator chose the new primary's data, and gave up all others";
 
 impl Display for Evidence {
@@ -23,10 +24,7 @@ impl Display for Evidence {
                 f,
                 "{node} could not replicate its writes for {lasted}, while its replicas could reach each other"
             ),
-            Self::WritesPaused { node } => write!(
-                f,
-                "{node} paused its writes, and had none that the new primary lacks"
-            ),
+            Self::WritesPaused { node } => write!(f, "{node} {PAUSED}"),
             Self::Rebooted {
                 node,
                 incarnation,
@@ -35,6 +33,8 @@ impl Display for Evidence {
                 f,
                 "{node} has rebooted or joined again since it became primary (incarnation {incarnation:#}, was {primary_in:#})"
             ),
+            Self::LeftBehind { what, .. } => write!(f, "the change has lost {what}"),
+            Self::Stopped { node, why } => write!(f, "on {node}, {}", why.clause()),
             Self::Replaced { node } => write!(f, "another machine has joined as {node}"),
             Self::Exited { service, node } => {
                 write!(f, "the agent of {node} saw {service} exit")
@@ -63,8 +63,7 @@ impl Display for Evidence {
                 "{node} was running, but a test write made no progress for {stalled}{}",
                 aside(note)
             ),
-            // The cause is that of the failover, which every message about the failover states
-            // already.
+            // Every message about the failover states its cause already.
             Self::Idle { node, idle, .. } => {
                 write!(f, "{node} sent heartbeats, but took no writes for {idle}")
             }
@@ -87,7 +86,38 @@ impl Display for Evidence {
     }
 }
 
+impl StopReason {
+    pub(super) fn clause(self) -> &'static str {
+        match self {
+            Self::Lease => "the agent stopped the primary when its lease had run out",
+            Self::Restart => "the agent restarted the primary on an operator's order",
+        }
+    }
+}
+
 impl Account {
+    /// Why the primary was changed, as a clause that follows "because".
+    #[must_use]
+    pub fn clause(&self) -> &'static str {
+        self.stopped_for()
+            .map_or(self.cause.clause(), StopReason::clause)
+    }
+
+    /// Says which writes are safe. "No write was lost" would be untrue beside emptied tables.
+    #[must_use]
+    pub fn safe_writes(&self) -> String {
+        let lost = Vec::from_iter(self.left_behind().map(|(_, what)| what));
+        let said = self.completeness.to_string();
+        match lost.is_empty() {
+            true => said,
+            false => format!(
+                "The change has lost {}. {}",
+                listed(&lost),
+                said.replacen("No write", "No other write", 1)
+            ),
+        }
+    }
+
     /// Says that a candidate was chosen, or why it was passed over.
     #[must_use]
     pub fn outcome_of(&self, candidate: &Considered) -> String {

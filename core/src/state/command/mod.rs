@@ -438,6 +438,20 @@ impl Command {
             }
             Self::Access(what) if what.names_running_agent() => 2,
             Self::NoteSetAside { .. } => 2,
+            Self::Promote { account, .. }
+                if account
+                    .evidence
+                    .iter()
+                    .any(crate::records::Evidence::needs_level_2) =>
+            {
+                2
+            }
+            Self::ReportInstance { report, .. } if report.facts.need_level_2() => 2,
+            Self::AddService { policy, .. } | Self::UpdateService { policy, .. }
+                if policy.needs_level_2() =>
+            {
+                2
+            }
             Self::Copies { .. }
             | Self::SetAutomation { .. }
             | Self::SetPause { .. }

@@ -258,7 +258,7 @@ pub fn idle() -> InstanceStatus {
         writes: tenure_core::failover::Writes::Confirmed,
         sees_primary: None,
         reaches: None,
-        rebuild: None,
+        operator_order: None,
         surveyed: None,
         returned: None,
         storage_node: None,

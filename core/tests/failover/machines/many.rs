@@ -97,7 +97,7 @@ fn grant(services: usize, number: u64, answers: u64) -> Grant {
             survey: None,
             probe: false,
             successor: None,
-            rebuild: None,
+            operator_order: None,
             orders: vec![],
             lags: false,
         }

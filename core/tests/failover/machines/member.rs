@@ -370,7 +370,7 @@ pub fn directive(epoch: u64, wanted: DesiredRole) -> Directive {
         survey: None,
         probe: false,
         successor: None,
-        rebuild: None,
+        operator_order: None,
         orders: vec![],
         lags: false,
     }

@@ -6,7 +6,7 @@ use super::scene::{Scene, exited, strict};
 use crate::failover::world::service;
 use std::collections::BTreeSet;
 use tenure_core::failover::controller::{ControllerInput, OperatorRequest};
-use tenure_core::failover::{Directive, InstanceStatus, RebuildAnswer, Surveyed};
+use tenure_core::failover::{Directive, InstanceStatus, OperatorOrder, OrderAnswer, Surveyed};
 use tenure_core::records::{Health, InstanceRole, Policy, PrimaryPolicy};
 use tenure_core::state::{Command, Outcome};
 use tenure_core::values::{Epoch, HistoryId, Millis, NodeId, Position};
@@ -387,12 +387,20 @@ fn a_replica_that_did_not_link_may_try_again_at_once_after_a_rebuild() {
         replica: NodeId(3).into(),
     };
     assert_eq!(scene.ask(request), None);
-    let order = scene.says(3, idle()).rebuild.expect("an order");
-    let rebuild = Some(RebuildAnswer {
+    let Some(OperatorOrder::Rebuild(order)) = scene.says(3, idle()).operator_order else {
+        panic!("no order to rebuild");
+    };
+    let operator_order = Some(OrderAnswer {
         order,
         refusal: None,
     });
-    scene.says(3, InstanceStatus { rebuild, ..idle() });
+    scene.says(
+        3,
+        InstanceStatus {
+            operator_order,
+            ..idle()
+        },
+    );
     scene.run(20);
     scene.settle();
     assert!(is_member(&scene));

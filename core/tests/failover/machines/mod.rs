@@ -1,5 +1,6 @@
 //! Each half of the protocol by itself, message by message.
 
+mod absences;
 mod admission;
 mod adoption;
 mod assessments;
@@ -16,6 +17,7 @@ mod large;
 mod late_answers;
 mod leader;
 mod lease_limits;
+mod left_behind;
 mod lives;
 mod losses;
 mod many;

@@ -3,7 +3,7 @@
 
 use super::member::{Bench, DETACH, endpoint, one, proof, replica, requests, standby, surveyed};
 use tenure_core::failover::store::{Observation, Proof, RequestError, StoreRequest};
-use tenure_core::failover::{Directive, RebuildAnswer};
+use tenure_core::failover::{Directive, OperatorOrder, OrderAnswer};
 use tenure_core::records::Rejoin;
 use tenure_core::values::{Epoch, Note};
 
@@ -74,7 +74,7 @@ fn a_survey_interrupts_a_probe() {
 #[test]
 fn each_order_to_rebuild_is_tried_once_and_answered() {
     let order = |number| Directive {
-        rebuild: Some(number),
+        operator_order: Some(OperatorOrder::Rebuild(number)),
         ..replica(1)
     };
     let mut bench = linked_replica();
@@ -82,11 +82,11 @@ fn each_order_to_rebuild_is_tried_once_and_answered() {
     let why = Note::truncated("the disk is full");
     bench.conclude(id, Err(RequestError::Refused(why.clone())));
     assert_eq!(requests(&bench.direct(order(4))), []);
-    let answer = RebuildAnswer {
+    let answer = OrderAnswer {
         order: 4,
         refusal: Some(why),
     };
-    assert_eq!(bench.status().rebuild, Some(answer));
+    assert_eq!(bench.status().operator_order, Some(answer));
     assert_eq!(
         one(&bench.direct(order(5))).1,
         StoreRequest::Rebuild(Epoch(1))

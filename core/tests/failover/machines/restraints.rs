@@ -80,6 +80,7 @@ fn a_deposed_leader_says_that_it_does_not_lead() {
     assert_eq!(scene.bench.beat(2, heartbeat), None);
     let request = || OperatorRequest::Switchover {
         service: service(),
+        discard: Default::default(),
         to: None,
         reason: Note::default(),
     };
@@ -347,6 +348,7 @@ fn a_switchover_ends_when_the_process_of_the_primary_exits() {
     let mut scene = Scene::steady(&strict());
     let request = OperatorRequest::Switchover {
         service: service(),
+        discard: Default::default(),
         to: None,
         reason: Note::default(),
     };

@@ -117,6 +117,7 @@ impl Scene {
     pub fn switch_over_to(&mut self, to: u64) {
         let request = OperatorRequest::Switchover {
             service: service(),
+            discard: Default::default(),
             to: Some(NodeId(to).into()),
             reason: Note::default(),
         };

@@ -302,7 +302,7 @@ impl Bench {
             writes: tenure_core::failover::Writes::Unknown,
             sees_primary: None,
             reaches: None,
-            rebuild: None,
+            operator_order: None,
             surveyed: None,
             returned: None,
             storage_node: Some(StorageNodeStatus {
@@ -407,7 +407,7 @@ fn as_instance(service: ServiceName, primary: bool) -> InstanceStatus {
         writes: tenure_core::failover::Writes::Unknown,
         sees_primary: None,
         reaches: None,
-        rebuild: None,
+        operator_order: None,
         surveyed: None,
         returned: None,
         storage_node: None,

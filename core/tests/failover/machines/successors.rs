@@ -239,6 +239,7 @@ fn a_role_of_an_earlier_epoch_does_not_end_the_wait_for_unknown_leases() {
 fn a_switchover_needs_a_quorum_and_passes_over_an_unlinked_replica() {
     let to = |to| OperatorRequest::Switchover {
         service: service(),
+        discard: Default::default(),
         to,
         reason: note(""),
     };

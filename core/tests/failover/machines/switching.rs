@@ -40,6 +40,7 @@ impl Move {
             ask: 1,
             request: OperatorRequest::Switchover {
                 service: service(),
+                discard: Default::default(),
                 to: Some(NodeRef::Id(NodeId(2))),
                 reason: Note::default(),
             },
@@ -291,6 +292,7 @@ fn fenced_by_an_exit() -> Scene {
     let mut scene = Scene::steady(&strict());
     let request = OperatorRequest::Switchover {
         service: service(),
+        discard: Default::default(),
         to: Some(NodeId(3).into()),
         reason: Note::default(),
     };

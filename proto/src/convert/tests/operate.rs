@@ -300,6 +300,7 @@ fn operator_requests_are_parsed_and_refused_with_the_field() {
     let switchover = |service: &str, to, reason: &str| {
         OperatorRequest::try_from(v1::SwitchoverRequest {
             service: service.to_owned(),
+            discard: String::new(),
             to,
             reason: reason.to_owned(),
             actor: "ops".to_owned(),
@@ -322,6 +323,7 @@ fn operator_requests_are_parsed_and_refused_with_the_field() {
         switchover("redis-server", db_1(), "why"),
         Ok(OperatorRequest::Switchover {
             service: service(),
+            discard: Default::default(),
             to: to.clone(),
             reason: reason.clone(),
         })

@@ -59,6 +59,7 @@ pub(super) fn policies() -> Vec<Policy> {
             replicas: 2,
             best_survivor: mode != Mode::ASYNCHRONOUS,
             switchover_ms: Millis(6_000),
+            discard: "slots".parse().ok(),
             anti_flap_ms: Millis(500),
             outage_ms: Millis(350),
             lease_ms: Millis(4_000),
@@ -439,5 +440,15 @@ fn instance_facts() -> InstanceFacts {
             pledges: Endpoint::new("db:7403").ok(),
         }),
         is_cut_short: false,
+        left_behind: Some(
+            [(
+                tenure_core::records::Uncarried::Slots,
+                Note::truncated("the slot changes"),
+            )]
+            .into(),
+        ),
+        run: Some(17),
+        restart: Some(tenure_core::records::RestartNeed::PrimaryFirst),
+        stopped_for: None,
     }
 }

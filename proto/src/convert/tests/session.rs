@@ -48,7 +48,7 @@ pub(super) fn quiet() -> InstanceStatus {
         writes: tenure_core::failover::Writes::Unknown,
         sees_primary: None,
         reaches: None,
-        rebuild: None,
+        operator_order: None,
         surveyed: None,
         returned: None,
         storage_node: None,
@@ -131,7 +131,7 @@ pub(super) fn telling() -> InstanceStatus {
         writes: tenure_core::failover::Writes::Failing,
         sees_primary: Some(false),
         reaches: None,
-        rebuild: None,
+        operator_order: None,
         surveyed: Some(Surveyed {
             survey_id: 5,
             position: position(),
@@ -247,7 +247,7 @@ pub(super) fn grant(control_loss: ControlLoss) -> Grant {
     let directive = |(at, wanted)| Directive {
         lease: (at % 2 == 0).then_some(Millis(300)),
         successor: None,
-        rebuild: None,
+        operator_order: None,
         membership_record: None,
         service: named(at),
         epoch: Epoch(4),

@@ -96,6 +96,18 @@ impl Service {
         self.move_primary(request.map_err(refusal::invalid)?).await
     }
 
+    pub(super) async fn restart_instance(
+        &self,
+        author: Author,
+        request: v1::RestartRequest,
+    ) -> Result<v1::MovedResponse, Status> {
+        let request = OperatorRequest::try_from(request).map_err(refusal::invalid)?;
+        if let OperatorRequest::Restart { service, node, .. } = &request {
+            tracing::info!(target: "audit", "{} asks to restart {service} on {node}", author.actor);
+        }
+        self.move_primary(request).await
+    }
+
     pub(super) async fn fail_over(
         &self,
         author: Author,
@@ -112,7 +124,10 @@ impl Service {
 
     async fn move_primary(&self, request: OperatorRequest) -> Result<v1::MovedResponse, Status> {
         let service = request.service().clone();
-        let keeps_epoch = matches!(request, OperatorRequest::Rebuild { .. });
+        let keeps_epoch = matches!(
+            request,
+            OperatorRequest::Rebuild { .. } | OperatorRequest::Restart { .. }
+        );
         let reader = self.consensus.reader();
         let allowed = reader.read(|state| {
             let automation = state.automation();

@@ -47,13 +47,15 @@ pub enum Version {
 }
 
 impl Version {
-    /// A program that comes with the server, such as `psql`.
+    /// A program that comes with the server, such as `psql`. The variable `TENURE_POSTGRES` can
+    /// name the programs' directory of any version, which then takes the place of both.
     #[must_use]
     pub fn tool(self, name: &str) -> PathBuf {
         let directory = match self {
             Self::V15 => PathBuf::from("/usr/lib/postgresql/15/bin"),
             Self::V18 => crate::tools::in_repository("target/stores/postgresql-18.6/bin"),
         };
+        let directory = std::env::var_os("TENURE_POSTGRES").map_or(directory, PathBuf::from);
         directory.canonicalize().unwrap_or(directory).join(name)
     }
 }

@@ -98,7 +98,9 @@ impl Template {
         fs::create_dir_all(local_store).map_err(Error::file("create", local_store))?;
         let mut digest = tenure_core::values::Digest::new();
         let user = rustix::process::geteuid();
+        let program = version.tool("initdb");
         digest.update(format!("{INITDB:?} {mib} {user:?} {}", accounts()).as_bytes());
+        digest.update(program.as_os_str().as_encoded_bytes());
         let data = local_store.join(format!("postgres-{version:?}-{digest}"));
         let lock = data.with_extension("lock");
         let held = File::create(&lock).map_err(Error::file("create", &lock))?;

@@ -144,6 +144,11 @@ impl<D: ModelledDatabase> Database for Visit<'_, D> {
         ready(self.world.sees(self.at, primary))
     }
 
+    fn restart(&mut self, _: &WriteAccess) -> impl Future<Output = Result<(), StoreError>> + Send {
+        let why = "no operator of the simulation orders a restart".to_owned();
+        ready(Err(StoreError::Blocked(why)))
+    }
+
     fn concluded(&mut self, request: &StoreRequest, error: Option<&StoreError>) {
         self.model.concluded(self.world, self.at, request, error);
     }

@@ -24,7 +24,7 @@ use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::values::Endpoint;
 use tokio::process::ChildStdin;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::swap::Options;
 use crate::connection::Connector;
@@ -37,7 +37,6 @@ use crate::settings::Settings;
 use crate::sql;
 
 const OUTPUT_MAX: usize = 1024 * 1024;
-const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How long a server may take to load a plug-in.
 const PLUGIN_WITHIN: Duration = Duration::from_secs(5);
 
@@ -364,7 +363,7 @@ impl Job {
             let within = self.settings.reclone_within;
             return helper.swap(&layout, self.aside, within, &access).await;
         }
-        self.stop(&access).await?;
+        super::stop::stop(&self.settings, &self.connector, &access).await?;
         swap_in(&layout, Owner::of(&self.datadir)?, self.aside, &access)
     }
 
@@ -393,43 +392,6 @@ impl Job {
             source.finish().await?;
         }
         Ok(end)
-    }
-
-    /// Stops the instance by the operator's `stop`, or else by `SHUTDOWN`, and waits until it is
-    /// gone.
-    async fn stop(&self, access: &WriteAccess) -> Result<(), StoreError> {
-        let within = self.settings.process.start_within;
-        if let Some(argv) = &self.settings.process.stop {
-            let stopped = run(CommandSpec {
-                argv,
-                verb: None,
-                environment: &[],
-                within,
-                output_max: OUTPUT_MAX,
-            });
-            let stopped = stopped.await?;
-            if !stopped.status.success() {
-                return Err(failed(argv, &stopped.complaint));
-            }
-        } else {
-            let about = |error: ConnectionError| error.about(&self.connector.endpoint, "SHUTDOWN");
-            let mut conn = self.connector.open().await.map_err(about)?;
-            let process = conn.process.clone();
-            // The server may be gone before it answers.
-            let _ = conn.execute(&sql::shutdown(), within, access).await;
-            if let Some(process) = process {
-                let gone = timeout(within, process.local.gone()).await;
-                gone.map_err(|_| StoreError::timed_out("SHUTDOWN", within))?;
-            }
-        }
-        let until = Instant::now() + within;
-        while !matches!(self.connector.tcp().await, Err(ConnectionError::Refused)) {
-            if Instant::now() >= until {
-                return Err(StoreError::timed_out("stopping the instance", within));
-            }
-            sleep(LOOK_EVERY).await;
-        }
-        Ok(())
     }
 }
 

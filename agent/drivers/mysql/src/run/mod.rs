@@ -8,6 +8,7 @@ mod primary;
 pub(crate) mod probe;
 mod rejoin;
 mod replica;
+mod stop;
 mod swap;
 mod tail;
 

@@ -23,7 +23,7 @@ use std::sync::OnceLock;
 use server::UtilityHook;
 
 /// The major versions on which the guard was tried. It does nothing on any other.
-const VERSIONS: std::ops::RangeInclusive<c_int> = 15..=18;
+const VERSIONS: std::ops::RangeInclusive<c_int> = 15..=19;
 
 /// The hook of the library that was loaded before this one.
 static NEXT_HOOK: OnceLock<UtilityHook> = OnceLock::new();

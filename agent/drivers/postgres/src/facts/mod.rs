@@ -1,7 +1,9 @@
 //! All that the plan may know: what the server says, and what the agent remembers.
 
+pub(crate) mod files;
 pub(crate) mod history;
 pub(crate) mod jobs;
+pub(crate) mod left_behind;
 pub(crate) mod names;
 pub(crate) mod obstacles;
 pub(crate) mod safeguards;
@@ -37,6 +39,11 @@ pub(crate) struct Layout {
 impl Layout {
     /// How the name of [`Self::passfile`] ends.
     pub(crate) const PASSFILE: &str = "tenure-pgpass";
+    /// `pg_basebackup`, pgBackRest and WAL-G all leave out a file or a directory with this name.
+    pub(crate) const NOT_BACKED_UP: &str = "pgsql_tmp";
+    /// A socket, of which `standby.signal` is another name. No backup has a socket, and
+    /// `pg_rewind` skips this name only in a subdirectory.
+    pub(crate) const SIGNAL: &str = "global/pgsql_tmp";
 
     pub(crate) fn of(server: &Server) -> Self {
         Self {
@@ -125,6 +132,13 @@ pub(crate) struct Notes {
     /// Whether the `resume` program has yet to succeed.
     pub(crate) is_resume_due: bool,
     pub(crate) of_operator: OperatorSettings<Values>,
+    /// The slots that only this server had as primary. As a standby it may have others, whose
+    /// consumers read from it on purpose.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) lost_slots: BTreeSet<String>,
+    /// The physical slots from before the adoption, which were probably those of the standbys.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) older_slots: BTreeSet<String>,
 }
 
 impl Notes {
@@ -216,6 +230,11 @@ impl Known {
                 Job::EndRecovery,
                 "the server is slow to open, so the agent checks whether it waits for more WAL, and then ends its recovery",
             ),
+            (Job::Restart, "the agent is restarting the server"),
+            (
+                Job::Restore,
+                "the agent is fetching WAL from the archive, because the primary no longer has it",
+            ),
             (Job::Rewind, "the agent is rewinding the data"),
             (Job::Fetch, "the agent is copying all data from the primary"),
             (Job::Swap, "the agent is replacing the data directory"),
@@ -271,6 +290,12 @@ pub(crate) struct Facts {
     pub(crate) is_checkpoint_due: bool,
     /// As [`Snapshot::lower_limits`], by the latest reading of its primary.
     pub(crate) lower_limits: Vec<String>,
+    /// Whether its files have higher values for all of those.
+    pub(crate) is_raise_pending: bool,
+    /// Whether a move would lose more than the leader has heard.
+    pub(crate) has_unreported_losses: bool,
+    /// The operator's command that fetches WAL from the archive.
+    pub(crate) restore_command: Option<String>,
     /// A new reading of its primary, or why there is none. None if nobody has asked.
     pub(crate) primary: Option<Result<Snapshot, String>>,
     /// The file with its WAL beyond the fork, if that is all it has.

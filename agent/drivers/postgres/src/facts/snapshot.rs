@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tenure_core::values::{Endpoint, Position};
 
+use super::files::ConfigFiles;
 use super::history::History;
 use super::names::{PREFIX, StandbyList, slot_of, slot_of_name};
 use super::wal::{Lsn, SegmentSize};
@@ -98,6 +99,10 @@ pub(crate) struct Status {
     pub(crate) fsync: bool,
     pub(crate) allows_alter_system: bool,
     pub(crate) limits_slot_wal: bool,
+    /// How much WAL a slot keeps at most, if there is such a limit.
+    pub(crate) slot_wal_bytes: u64,
+    /// Whether `full_page_writes` is off, without which no other server can rewind from this one.
+    pub(crate) skips_full_pages: bool,
     pub(crate) apply_delay_ms: u64,
     pub(crate) senders: Vec<Sender>,
     pub(crate) slots: Vec<Slot>,
@@ -220,10 +225,16 @@ impl Status {
             && self.setting(Setting::RestoreCommand).is_empty()
     }
 
+    /// Whether a delayed standby waits until its next commit is old enough.
+    pub(crate) fn waits_for_delay(&self) -> bool {
+        self.replay_wait.as_deref() == Some("RecoveryApplyDelay")
+    }
+
     /// Whether a query holds up the replay.
     pub(crate) fn waits_for_readers(&self) -> bool {
         let wait = self.replay_wait.as_deref().unwrap_or_default();
-        wait.starts_with("RecoveryConflict") || ["relation", "BufferPin"].contains(&wait)
+        wait.starts_with("RecoveryConflict")
+            || ["relation", "BufferPin", "BufferCleanup"].contains(&wait)
     }
 }
 
@@ -267,45 +278,11 @@ pub(crate) struct Retention {
     pub(crate) timelines: BTreeSet<u32>,
     /// Where the oldest segment begins that waits for the archiver.
     pub(crate) unarchived: Option<Lsn>,
-    /// The file at which the archiver's latest attempt has failed.
+    /// The file at which the archiver's latest attempt has failed, or that has waited for a minute.
     pub(crate) archiver_fails_at: Option<String>,
     /// Where the replay would begin after a crash.
     pub(crate) checkpoint: Lsn,
     pub(crate) checkpoint_timeline: u32,
-}
-
-/// What the configuration files say, which may differ from what the server has loaded.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub(crate) struct ConfigFiles {
-    /// The first error with which the server would not start, and its place.
-    error: Option<String>,
-    /// Whether a reload would change nothing at all, because of an error.
-    pub(crate) are_ignored: bool,
-    /// The values in [`Server::limits`] that the next start will change.
-    next_limits: Option<BTreeMap<String, String>>,
-}
-
-impl ConfigFiles {
-    /// Why the server would not start again. Every start is that of a standby, which refuses limits
-    /// below those in `of_primary`.
-    pub(crate) fn problem(&self, of_primary: &BTreeMap<String, u64>) -> Option<String> {
-        if let Some(error) = &self.error {
-            let result = match self.are_ignored {
-                true => "the agent can change no setting, and the server would not start again",
-                false => "the server would not start again",
-            };
-            return Some(format!(
-                "the configuration has an error, so {result}. Correct it ({error})"
-            ));
-        }
-        self.next_limits.iter().flatten().find_map(|(name, next)| {
-            let (next, least) = (next.parse::<u64>().ok()?, *of_primary.get(name)?);
-            (next < least).then(|| format!(
-                "the configuration lowers {name} to {next}, but the primary has {least}, so the server would not start \
-                 again. Undo that, and lower it as docs/reference/postgres.md describes"
-            ))
-        })
-    }
 }
 
 /// One reading of a server.

@@ -2,17 +2,19 @@
 //! its files.
 //!
 //! Each [`Task`] runs as the database's user, either in the agent or in the helper. Root only
-//! calls `systemctl` for the server's unit, and exchanges two directories of that user where the
-//! user cannot (`places.rs`). So the paths that the server has named, the links on the way to them,
-//! and the values that come from the agent give nobody more than that user has.
+//! calls `systemctl` for the server's unit. So the paths that the server has named, the links on
+//! the way to them, and the values that come from the agent give nobody more than that user has.
 
 mod archive;
+mod disks;
 mod exit;
+mod limits;
 mod places;
 mod processes;
 mod recovery;
 mod replace;
 mod segment;
+mod signal;
 mod trial;
 
 use std::fs::File;
@@ -31,14 +33,17 @@ use tenure_agent::driver::process::UserRights;
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_host::file_lock::FileLock;
 
-use crate::facts::snapshot::Values;
+use crate::facts::snapshot::{Server, Values};
 use crate::facts::wal::{Lsn, SegmentRange, SegmentSize};
 use crate::facts::{Layout, Notes, Postmaster};
 use crate::memory::Stopped;
+use crate::plan::Lowering;
 use crate::settings::Settings;
 pub(crate) use exit::{ExitProof, find_postmaster};
 pub(crate) use places::prepare as prepare_files;
 pub(crate) use processes::GONE_WITHIN;
+pub(crate) use replace::Tablespace;
+use signal::make_standby;
 
 /// The names of a server's processes.
 pub(crate) const PROGRAMS: &[&str] = &["postgres", "postmaster"];
@@ -61,6 +66,12 @@ pub(crate) enum Task {
     /// Checks that the server may start, and makes it start as a standby. The helper also starts
     /// it.
     Start(StartAfter),
+    /// Raises the limits with which a stopped server would refuse to start.
+    HoldLimits,
+    /// Stops the server in order, and lets it have its configured limits as far as it can.
+    Restart(Lowering),
+    /// Makes the socket that takes the place of `standby.signal`.
+    MakeSocket,
     /// Asks whether the server waits for more WAL before it opens, and has none beyond this
     /// timeline.
     WatchStart(u32),
@@ -78,8 +89,9 @@ pub(crate) enum Task {
     Fetch {
         source: String,
         mib_per_second: u16,
+        tablespaces: Vec<Tablespace>,
     },
-    /// Stops the server, and puts that directory in the place of its data, with these settings.
+    /// Stops the server, and puts that copy in the place of its data, with these settings.
     Swap {
         aside: Aside,
         settings: Values,
@@ -143,16 +155,6 @@ fn check_has_run(datadir: &Path) -> Result<(), StoreError> {
     }
 }
 
-/// Makes the server in this directory start as a standby.
-fn make_standby(datadir: &Path) -> Result<(), StoreError> {
-    let signal = datadir.join("standby.signal");
-    if signal.exists() {
-        return Ok(());
-    }
-    let created = File::create(&signal).and_then(|_| File::open(datadir)?.sync_all());
-    created.map_err(|why| StoreError::file("cannot create", &signal, why))
-}
-
 /// A lock that a program inherits as its input. So it outlasts an agent that is killed while the
 /// program goes on.
 struct Lock {
@@ -188,6 +190,27 @@ impl Lock {
     }
 }
 
+fn prepare_start(
+    datadir: &Path,
+    after: StartAfter,
+    access: &WriteAccess,
+) -> Result<Answer, StoreError> {
+    let _locked = Lock::of_data(datadir)?;
+    let state = Control::read(datadir).map(|control| control.state);
+    let is_shut_down = matches!(
+        state,
+        Some(Control::SHUT_DOWN | Control::SHUT_DOWN_IN_RECOVERY)
+    );
+    if is_shut_down && after == StartAfter::Crash {
+        return Ok(Answer::LeftStopped);
+    }
+    check_has_run(datadir)?;
+    make_standby(datadir)?;
+    segment::complete(datadir, access)?;
+    replace::set_starts(datadir, replace::Starts::Allowed)?;
+    Ok(Answer::Done)
+}
+
 impl Layout {
     /// Blocks until the task is done.
     fn work(&self, task: Task, access: &WriteAccess) -> Result<Answer, StoreError> {
@@ -206,21 +229,10 @@ impl Layout {
                     check_has_run(datadir).and_then(|()| make_standby(datadir));
                 return Ok(Answer::Stopped(stopped));
             }
-            Task::Start(after) => {
-                let _locked = Lock::of_data(datadir)?;
-                let state = Control::read(datadir).map(|control| control.state);
-                let is_shut_down = matches!(
-                    state,
-                    Some(Control::SHUT_DOWN | Control::SHUT_DOWN_IN_RECOVERY)
-                );
-                if is_shut_down && after == StartAfter::Crash {
-                    return Ok(Answer::LeftStopped);
-                }
-                check_has_run(datadir)?;
-                make_standby(datadir)?;
-                segment::complete(datadir, access)?;
-                replace::set_starts(datadir, replace::Starts::Allowed)?;
-            }
+            Task::Start(after) => return prepare_start(datadir, after, access),
+            Task::HoldLimits => limits::hold(real, &Lock::of_data(datadir)?, access)?,
+            Task::Restart(lowering) => limits::restart(real, lowering, access)?,
+            Task::MakeSocket => signal::make_socket(datadir, access)?,
             Task::WatchStart(timeline) if recovery::is_stuck(datadir, timeline) => {
                 return Ok(Answer::Stuck);
             }
@@ -236,8 +248,9 @@ impl Layout {
             Task::Fetch {
                 source,
                 mib_per_second,
-            } => replace::fetch(real, &source, mib_per_second, access)?,
-            Task::Swap { .. } => return Err(std::io::Error::other("a swap may need root").into()),
+                tablespaces,
+            } => replace::fetch(real, &source, mib_per_second, &tablespaces, access)?,
+            Task::Swap { aside, settings } => replace::swap(real, aside, &settings, access)?,
             Task::Rearchive {
                 size,
                 segments,
@@ -270,10 +283,6 @@ impl Layout {
         task: Task,
         access: &WriteAccess,
     ) -> Result<Answer, StoreError> {
-        if let Task::Swap { aside, settings } = task {
-            let swapped = replace::swap(self, owner, aside, settings, access).await;
-            return swapped.map(|()| Answer::Done);
-        }
         let (layout, access) = (self.clone(), access.clone());
         owner.act(move || layout.work(task, &access)).await
     }
@@ -323,7 +332,7 @@ impl HelperTasks for Layout {
         }
         if matches!(
             task,
-            Task::EndRecovery | Task::Rewind { .. } | Task::Swap { .. }
+            Task::Restart(_) | Task::EndRecovery | Task::Rewind { .. } | Task::Swap { .. }
         ) {
             // If the unit is still starting, systemd skips its stop command and sends SIGTERM to
             // every process. The postmaster then replaces some of them, and waits for ever.
@@ -358,19 +367,32 @@ impl Host {
         }
     }
 
+    /// For a server that runs now.
+    pub(crate) fn of(settings: &Arc<Settings>, server: &Server) -> Self {
+        let user = find_postmaster(server).map(|postmaster| postmaster.user);
+        Self {
+            settings: Arc::clone(settings),
+            server: user.map(|user| (Layout::of(server), user)),
+        }
+    }
+
     /// Carries out a task. It goes on if the future is dropped.
     pub(crate) async fn ask(&self, task: Task, access: &WriteAccess) -> Result<Answer, StoreError> {
         let within = match task {
             Task::Stop(orderly) => orderly.unwrap_or_default() + GONE_WITHIN * 2,
             Task::Start(_) => self.settings.common.process.start_within,
             Task::Try { .. }
+            | Task::HoldLimits
+            | Task::MakeSocket
             | Task::WatchStart(_)
             | Task::WritePassfile(_)
             | Task::CompleteSegment
             | Task::Rearchive { .. } => ANSWER_WITHIN,
-            Task::EndRecovery | Task::Rewind { .. } | Task::Fetch { .. } | Task::Swap { .. } => {
-                REPLACED_WITHIN
-            }
+            Task::Restart(_)
+            | Task::EndRecovery
+            | Task::Rewind { .. }
+            | Task::Fetch { .. }
+            | Task::Swap { .. } => REPLACED_WITHIN,
         };
         if let Some(helper) = &self.settings.helper {
             return helper.ask(task, within, access).await;

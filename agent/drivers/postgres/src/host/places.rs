@@ -1,4 +1,4 @@
-//! Where the agent's own files lie, and how a copy takes the place of the data directory.
+//! Where the agent's own files lie.
 //!
 //! They lie beside the data directory. If that is a link, only the password file lies beside the
 //! link, and all else beside the real directory, on the same disk.
@@ -8,11 +8,11 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown, symlink};
+use std::os::unix::fs::{DirBuilderExt as _, lchown, symlink};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Access, CWD, RenameFlags, access, renameat_with};
-use tenure_agent::driver::datadir::{Aside, beside};
+use rustix::fs::{Access, access};
+use tenure_agent::driver::datadir::beside;
 use tenure_agent::driver::machine::PreparedFiles;
 use tenure_agent::driver::process::UserRights;
 use tenure_client::store::{StoreError, WriteAccess};
@@ -27,7 +27,7 @@ fn in_annex(datadir: &Path, ending: &str) -> PathBuf {
     beside(&beside(datadir, ANNEX).join(name), ending)
 }
 
-pub(super) fn has_annex(datadir: &Path) -> bool {
+fn has_annex(datadir: &Path) -> bool {
     beside(datadir, ANNEX).is_dir()
 }
 
@@ -52,60 +52,6 @@ pub(super) fn parent(path: &Path) -> &Path {
 pub(super) fn real(path: &Path) -> Result<PathBuf, StoreError> {
     path.canonicalize()
         .map_err(|why| StoreError::file("the database's user cannot reach", path, why))
-}
-
-/// Whenever this is interrupted, the data directory is either the old one or the new one.
-fn exchange(one: &Path, other: &Path) -> io::Result<()> {
-    renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE)?;
-    File::open(parent(one))?.sync_all()?;
-    File::open(parent(other))?.sync_all()
-}
-
-fn not_replaced(datadir: &Path, why: io::Error) -> StoreError {
-    let what = "cannot replace the data directory (which must not be a mount point)";
-    StoreError::file(what, datadir, why)
-}
-
-/// Exchanges the real data directory and the one at `aside`, as the database's user.
-pub(super) fn exchange_beside(
-    datadir: &Path,
-    aside: Aside,
-    _: &WriteAccess,
-) -> Result<(), StoreError> {
-    exchange(&beside(datadir, aside.ending()), datadir).map_err(|why| not_replaced(datadir, why))
-}
-
-/// The same for a data directory with an annex, which takes root. The user has chosen the path, so
-/// root moves only directories of that user, and only beside an annex that the user owns.
-pub(super) fn exchange_with_annex(
-    datadir: &Path,
-    aside: Aside,
-    user: u32,
-    _: &WriteAccess,
-) -> Result<(), StoreError> {
-    let is_users = |path: &Path| {
-        path.symlink_metadata()
-            .is_ok_and(|found| found.is_dir() && found.uid() == user)
-    };
-    let checked_exchange = || {
-        let old = Pinned::entry(datadir)?;
-        let new = Pinned::entry(&in_annex(datadir, aside.ending()))?;
-        let identity = |path: PathBuf| path.metadata().map(|found| (found.dev(), found.ino()));
-        let is_its_annex = identity(new.directory().join(".."))? == identity(old.directory())?;
-        let refused = || io::Error::other("it or its copy is no directory of the database's user");
-        let all = [old.path(), new.path(), new.directory()];
-        if !is_its_annex || !all.iter().all(|path| is_users(path)) {
-            return Err(refused());
-        }
-        exchange(&new.path(), &old.path())?;
-        // The user may have put something else into the annex since the check.
-        if !is_users(&old.path()) {
-            exchange(&new.path(), &old.path())?;
-            return Err(refused());
-        }
-        Ok(())
-    };
-    checked_exchange().map_err(|why| not_replaced(datadir, why))
 }
 
 /// A name of the data directory, in a parent whose path has no link.
@@ -210,9 +156,9 @@ mod tests {
 
     #[tokio::test]
     #[ignore = "needs root"]
-    async fn an_annex_has_the_password_file_and_the_copy() {
+    async fn an_annex_has_the_password_file() {
         let (_top, layout) = adopted().await;
-        let (datadir, access) = (&layout.datadir, &WriteAccess::for_operator());
+        let datadir = &layout.datadir;
         // The unit takes this file for the sign that Tenure manages the server.
         assert!(!layout.passfile().exists());
         let (rights, file) = (
@@ -222,29 +168,5 @@ mod tests {
         let write = move || Ok(tenure_host::durable::write(&file, b"word")?);
         rights.unwrap().act(write).await.unwrap();
         assert_eq!(fs::read(layout.passfile()).unwrap(), b"word");
-
-        let copy = near(datadir, Aside::Old.ending());
-        make_users(&copy);
-        fs::write(copy.join("new"), "").unwrap();
-        exchange_with_annex(datadir, Aside::Old, NOBODY, access).unwrap();
-        assert!(datadir.join("new").exists() && !copy.join("new").exists());
-    }
-
-    #[tokio::test]
-    #[ignore = "needs root"]
-    async fn root_exchanges_nothing_but_two_directories_of_the_user() {
-        let (top, layout) = adopted().await;
-        let (datadir, access) = (&layout.datadir, &WriteAccess::for_operator());
-        let exchange = || exchange_with_annex(datadir, Aside::Old, NOBODY, access);
-        let copy = near(datadir, Aside::Old.ending());
-        symlink(top.path(), &copy).unwrap();
-        lchown(&copy, Some(NOBODY), None).unwrap();
-        assert!(exchange().is_err() && !datadir.is_symlink());
-
-        fs::remove_file(&copy).unwrap();
-        make_users(&copy);
-        lchown(datadir, Some(0), None).unwrap();
-        assert!(exchange().is_err());
-        assert_eq!(datadir.metadata().unwrap().uid(), 0);
     }
 }

@@ -61,10 +61,8 @@ fn newest_timeline(datadir: &Path) -> Option<u32> {
 /// again, also if this is interrupted.
 pub(super) fn end(layout: &Layout, access: &WriteAccess) -> Result<(), StoreError> {
     let datadir = &layout.datadir;
-    let (links, options) = (near(datadir, LINKS), datadir.join("postmaster.opts"));
+    let (links, options) = (near(datadir, LINKS), options_of(datadir)?);
     let lock = Lock::of_data(datadir)?;
-    let options = fs::read_to_string(&options)
-        .map_err(|why| StoreError::file("cannot read", &options, why))?;
     set_starts(datadir, Starts::Barred)?;
     processes::stop(datadir, Some(SHUTS_DOWN_WITHIN), access)?;
     remove(&links, access)?;
@@ -91,9 +89,14 @@ fn link_files(datadir: &Path, links: &Path) -> io::Result<()> {
     Ok(())
 }
 
+pub(super) fn options_of(datadir: &Path) -> Result<String, StoreError> {
+    let file = datadir.join("postmaster.opts");
+    fs::read_to_string(&file).map_err(|why| StoreError::file("cannot read", &file, why))
+}
+
 /// The arguments of the latest start, from the text of `postmaster.opts`. A relative `-D` is left
 /// out, because nothing says what it is relative to.
-fn arguments_in(options: &str) -> Vec<&str> {
+pub(super) fn arguments_in(options: &str) -> Vec<&str> {
     let options = options.trim_end().strip_suffix('"').unwrap_or_default();
     let quoted = options.split_once(" \"").map(|(_program, quoted)| quoted);
     let mut arguments = Vec::new();

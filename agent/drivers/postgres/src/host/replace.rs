@@ -1,37 +1,48 @@
-//! Rewinds a data directory, or replaces it with a copy of the primary's.
+//! Rewinds the server's data, or replaces them with a copy of the primary's.
 //!
-//! Both bring the primary's configuration along, with its port and its certificate, if that lies in
-//! its data directory. So the instance's own is put aside first, and put back afterwards.
+//! Both bring the primary's configuration along, and `pg_rewind` removes every file that the
+//! primary lacks. So both work on shelves (`disks.rs`), from which only the data come back.
 
-use std::ffi::OsStr;
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, symlink};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use tenure_agent::driver::datadir::{Aside, NEW, remove};
-use tenure_agent::driver::disk::on_disk;
-use tenure_agent::driver::process::UserRights;
+use serde::{Deserialize, Serialize};
+use tenure_agent::driver::datadir::{Aside, NEW};
 use tenure_client::store::{StoreError, WriteAccess};
+use tenure_core::values::grammar;
 
-use super::places::{self, near};
-use super::{Lock, SHUTS_DOWN_WITHIN, make_standby, processes};
+use super::disks::{self, Shelves, TABLESPACES, WAL};
+use super::{Lock, SHUTS_DOWN_WITHIN, limits, make_standby, processes};
 use crate::facts::Layout;
 use crate::facts::snapshot::Values;
 
-/// The ending of the directory with the instance's own configuration. It exists only from before
-/// the data are changed until the configuration is back, also across an interruption.
-const CONFIGURATION: &str = "tenure-conf";
+/// The ending of the shelves on which `pg_rewind` works.
+const REWOUND: &str = "tenure-rewind";
 /// How much of a program's error output an error repeats.
 const COMPLAINT_BYTES_MAX: usize = 300;
 
+/// A tablespace of the primary.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Tablespace {
+    id: u32,
+    /// None for those in the data directory.
+    location: Option<PathBuf>,
+    bytes: u64,
+}
+
+/// Runs one of the server's programs, and returns its output.
 pub(super) fn run(
     layout: &Layout,
     program: &str,
     arguments: &[&OsStr],
     lock: &Lock,
-) -> Result<(), StoreError> {
+) -> Result<String, StoreError> {
     let failed = |why: String| StoreError::Local {
         what: format!("{program} failed"),
         why,
@@ -39,100 +50,31 @@ pub(super) fn run(
     let mut command = Command::new(layout.bindir.join(program));
     // The agent's environment may have secrets, or settings for libpq.
     command.args(arguments).env_clear().current_dir("/");
-    command.stdin(lock.file.try_clone()?).stdout(Stdio::null());
+    // The session of `pg_rewind` is idle while that reads the instance's own WAL.
+    command.env("PGOPTIONS", "-c idle_session_timeout=0");
+    command.stdin(lock.file.try_clone()?);
     let ended = command.output().map_err(|why| failed(why.to_string()))?;
     let end = &ended.stderr[ended.stderr.len().saturating_sub(COMPLAINT_BYTES_MAX)..];
     match ended.status.success() {
-        true => Ok(()),
+        true => Ok(String::from_utf8_lossy(&ended.stdout).into_owned()),
         false => Err(failed(
             String::from_utf8_lossy(end).trim().replace('\n', " "),
         )),
     }
 }
 
-/// The files of a data directory that belong to its machine, and not to the data.
-fn configuration_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    let endings = ["conf", "opts", "crt", "key", "pem", "crl", "d"];
-    let mut names = Vec::new();
-    for entry in fs::read_dir(directory)? {
-        let name = PathBuf::from(entry?.file_name());
-        if name
-            .extension()
-            .is_some_and(|ending| endings.iter().any(|known| ending == *known))
-        {
-            names.push(name);
-        }
+/// Adds lines to `postgresql.auto.conf`, whose last line may lack its end.
+pub(super) fn append_settings(datadir: &Path, lines: &str) -> Result<(), StoreError> {
+    if lines.is_empty() {
+        return Ok(());
     }
-    Ok(names)
-}
-
-fn copy_durably(from: &Path, to: &Path) -> io::Result<()> {
-    let kind = from.symlink_metadata()?.file_type();
-    if kind.is_symlink() {
-        return symlink(fs::read_link(from)?, to);
-    }
-    if kind.is_dir() {
-        fs::DirBuilder::new().mode(0o700).create(to)?;
-        for entry in fs::read_dir(from)? {
-            let name = entry?.file_name();
-            copy_durably(&from.join(&name), &to.join(&name))?;
-        }
-    } else {
-        fs::copy(from, to)?;
-    }
-    File::open(to)?.sync_all()
-}
-
-/// Gives `to` the configuration of `from`, and no other.
-fn copy_configuration(from: &Path, to: &Path) -> io::Result<()> {
-    for other in configuration_in(to)?.into_iter().map(|name| to.join(name)) {
-        match other.symlink_metadata()?.is_dir() {
-            true => fs::remove_dir_all(other)?,
-            false => fs::remove_file(other)?,
-        }
-    }
-    for name in configuration_in(from)? {
-        copy_durably(&from.join(&name), &to.join(&name))?;
-    }
-    File::open(to)?.sync_all()
-}
-
-/// Returns the directory with the instance's own configuration.
-fn put_configuration_aside(datadir: &Path) -> Result<PathBuf, StoreError> {
-    let (kept, new) = (
-        near(datadir, CONFIGURATION),
-        near(datadir, "tenure-conf-new"),
-    );
-    let keep = || {
-        fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&new)?;
-        copy_configuration(datadir, &new)?;
-        tenure_host::durable::rename(&File::open(&new)?, &new, &kept)
-    };
-    if !kept.exists() {
-        keep().map_err(|why| StoreError::file("cannot copy the configuration to", &kept, why))?;
-    }
-    Ok(kept)
-}
-
-/// Makes `directory` that of this instance as a standby, with these settings beyond its own.
-fn configure(directory: &Path, kept: &Path, settings: &Values) -> Result<(), StoreError> {
+    let path = datadir.join("postgresql.auto.conf");
     let write = || {
-        copy_configuration(kept, directory)?;
-        let mut file = File::options()
-            .append(true)
-            .create(true)
-            .open(directory.join("postgresql.auto.conf"))?;
-        for (setting, value) in settings {
-            let value = value.replace('\\', "\\\\").replace('\'', "''");
-            writeln!(file, "{} = '{value}'", setting.name())?;
-        }
+        let mut file = File::options().append(true).create(true).open(&path)?;
+        write!(file, "\n{lines}")?;
         file.sync_all()
     };
-    write().map_err(|why| StoreError::file("cannot write the configuration in", directory, why))?;
-    make_standby(directory)
+    write().map_err(|why| StoreError::file("cannot write", &path, why))
 }
 
 /// Whether a server may start in a data directory.
@@ -160,6 +102,42 @@ pub(super) fn set_starts(datadir: &Path, starts: Starts) -> Result<(), StoreErro
     change().map_err(|why| StoreError::file("cannot change the mode of", datadir, why))
 }
 
+fn not_moved(datadir: &Path) -> impl Fn(io::Error) -> StoreError {
+    move |why| StoreError::file("cannot move the data of", datadir, why)
+}
+
+/// Stops the server, and brings its data together after an interrupted rewind or swap.
+fn begin(datadir: &Path, access: &WriteAccess) -> Result<(), StoreError> {
+    set_starts(datadir, Starts::Barred)?;
+    processes::stop(datadir, Some(SHUTS_DOWN_WITHIN), access)?;
+    let [rewound, old] = [REWOUND, Aside::Old.ending()].map(|ending| Shelves { datadir, ending });
+    rewound.put_back().map_err(not_moved(datadir))?;
+    // Promise 11: the rest of the old data would otherwise count as a copy that has failed.
+    match old.is_half_filled() {
+        true => old.fill().map_err(not_moved(datadir)),
+        false => Ok(()),
+    }
+}
+
+/// Lets the server start as a standby, with these settings beyond its own.
+fn finish(
+    layout: &Layout,
+    settings: &Values,
+    lock: &Lock,
+    access: &WriteAccess,
+) -> Result<(), StoreError> {
+    let mut lines = String::new();
+    for (setting, value) in settings {
+        let value = value.replace('\\', "\\\\").replace('\'', "''");
+        let _cannot_fail = writeln!(lines, "{} = '{value}'", setting.name());
+    }
+    append_settings(&layout.datadir, &lines)?;
+    make_standby(&layout.datadir)?;
+    // The start that fails without it tries again, and names an error in the configuration.
+    let _tried_again = limits::hold(layout, lock, access);
+    set_starts(&layout.datadir, Starts::Allowed)
+}
+
 pub(super) fn rewind(
     layout: &Layout,
     source: &str,
@@ -167,18 +145,21 @@ pub(super) fn rewind(
     access: &WriteAccess,
 ) -> Result<(), StoreError> {
     let datadir = &layout.datadir;
-    let lock = Lock::of_data(datadir)?;
-    set_starts(datadir, Starts::Barred)?;
-    processes::stop(datadir, Some(SHUTS_DOWN_WITHIN), access)?;
-    let kept = put_configuration_aside(datadir)?;
+    let (lock, ending) = (Lock::of_data(datadir)?, REWOUND);
+    begin(datadir, access)?;
+    let shelves = Shelves { datadir, ending };
+    shelves.fill().map_err(not_moved(datadir))?;
+    let target = shelves.main();
     let arguments = [
         "--target-pgdata".as_ref(),
-        datadir.as_os_str(),
+        target.as_os_str(),
         "--source-server".as_ref(),
         source.as_ref(),
         "--no-ensure-shutdown".as_ref(),
     ];
-    run(layout, "pg_rewind", &arguments, &lock)?;
+    let rewound = run(layout, "pg_rewind", &arguments, &lock);
+    shelves.put_back().map_err(not_moved(datadir))?;
+    rewound?;
     // `pg_rewind` succeeds if it finds nothing to do, and writes this file only if it has done
     // more.
     if !datadir.join("backup_label").exists() {
@@ -186,101 +167,145 @@ pub(super) fn rewind(
             "pg_rewind has found nothing to rewind, although the histories differ".to_owned();
         return Err(StoreError::Stalled { what });
     }
-    configure(datadir, &kept, settings)?;
-    set_starts(datadir, Starts::Allowed)?;
-    remove(&kept, access)
+    finish(layout, settings, &lock, access)
+}
+
+/// Where this machine is to have one of the primary's tablespaces: where it has it now, or else at
+/// the primary's path.
+fn place_of(copy: Shelves<'_>, id: u32, theirs: &Path) -> io::Result<PathBuf> {
+    let link = Path::new(TABLESPACES).join(id.to_string());
+    let own = disks::disks_of(copy.datadir)?;
+    let place = own.get(&link).map_or(theirs, PathBuf::as_path);
+    let (major, is_own) = (
+        copy.major().unwrap_or_default(),
+        own.values().any(|known| known == place),
+    );
+    if !is_own && disks::has_entry(place, |name| disks::is_of_version(name, &major))? {
+        let why = "it has data of another cluster. Remove them if nothing uses them";
+        return Err(io::Error::other(why));
+    }
+    disks::make_directory(&copy.on(place))?;
+    Ok(place.to_owned())
+}
+
+/// Fails unless each disk has room for its part. A full disk would stop the running standby too.
+fn check_room(parts: &[(PathBuf, u64)]) -> Result<(), StoreError> {
+    let mut needs = BTreeMap::new();
+    for (shelf, bytes) in parts {
+        let need: &mut u64 = needs.entry(shelf.metadata()?.dev()).or_default();
+        *need = need.saturating_add(*bytes);
+        let disk = rustix::fs::statvfs(shelf).map_err(io::Error::from)?;
+        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+        if free < *need {
+            let why = format!(
+                "it needs {}, and {} are free. Make room there",
+                grammar::size(*need),
+                grammar::size(free)
+            );
+            return Err(StoreError::file("cannot put a copy in", shelf, why));
+        }
+    }
+    Ok(())
+}
+
+/// Makes the shelves for a copy. Returns the arguments with which `pg_basebackup` fills them.
+fn prepare_copy(
+    copy: Shelves<'_>,
+    tablespaces: &[Tablespace],
+) -> Result<Vec<OsString>, StoreError> {
+    let (main, mut parts) = (copy.main(), Vec::new());
+    disks::make_directory(&main).map_err(|why| StoreError::file("cannot create", &main, why))?;
+    let mut arguments = vec!["--pgdata".into(), main.clone().into()];
+    for tablespace in tablespaces {
+        let Some(theirs) = &tablespace.location else {
+            parts.push((main.clone(), tablespace.bytes));
+            continue;
+        };
+        let place = place_of(copy, tablespace.id, theirs)
+            .map_err(|why| StoreError::file("cannot take over the tablespace in", theirs, why))?;
+        let escaped = |path: &Path| path.to_string_lossy().replace('=', "\\=");
+        let shelf = copy.on(&place);
+        arguments.push(
+            format!(
+                "--tablespace-mapping={}={}",
+                escaped(theirs),
+                escaped(&shelf)
+            )
+            .into(),
+        );
+        parts.push((shelf, tablespace.bytes));
+    }
+    if let Some(place) = disks::disks_of(copy.datadir)?.get(Path::new(WAL)) {
+        arguments.extend(["--waldir".into(), copy.on(place).into()]);
+    }
+    check_room(&parts).map(|()| arguments)
 }
 
 pub(super) fn fetch(
     layout: &Layout,
     source: &str,
     mib_per_second: u16,
-    access: &WriteAccess,
+    tablespaces: &[Tablespace],
+    _: &WriteAccess,
 ) -> Result<(), StoreError> {
-    let copy = near(&layout.datadir, NEW);
-    let lock = Lock::of_copy(&layout.datadir)?;
-    remove(&copy, access)?;
-    let rate = format!("--max-rate={mib_per_second}M");
-    let mut arguments = vec![
-        "--pgdata".as_ref(),
-        copy.as_os_str(),
-        "--dbname".as_ref(),
-        source.as_ref(),
-        "--wal-method=stream".as_ref(),
-        "--checkpoint=fast".as_ref(),
-        "--no-password".as_ref(),
-        "--no-manifest".as_ref(),
-    ];
-    arguments.extend((mib_per_second > 0).then_some(OsStr::new(&rate)));
-    // The program removes what it has written if it fails, so half a copy never fills the disk.
-    run(layout, "pg_basebackup", &arguments, &lock)
+    let (datadir, ending) = (&layout.datadir, NEW);
+    let (lock, copy) = (Lock::of_copy(datadir)?, Shelves { datadir, ending });
+    let remove = || {
+        // A tablespace that is new to this machine gets its link only at the end of the copy.
+        let mut theirs = tablespaces.iter().filter_map(|one| one.location.as_deref());
+        let removed = theirs.try_for_each(|place| copy.remove_from(place));
+        removed
+            .and_then(|()| copy.remove())
+            .map_err(|why| StoreError::file("cannot remove", &copy.main(), why))
+    };
+    remove()?;
+    let fetched = prepare_copy(copy, tablespaces).and_then(|places| {
+        let rate = format!("--max-rate={mib_per_second}M");
+        let mut arguments = Vec::from_iter(places.iter().map(OsString::as_os_str));
+        let fixed = [
+            "--wal-method=stream",
+            "--checkpoint=fast",
+            "--no-password",
+            "--no-manifest",
+        ];
+        arguments.extend(
+            ["--dbname", source]
+                .into_iter()
+                .chain(fixed)
+                .map(OsStr::new),
+        );
+        arguments.extend((mib_per_second > 0).then_some(OsStr::new(&rate)));
+        run(layout, "pg_basebackup", &arguments, &lock)
+    });
+    // Half a copy must not fill the disk.
+    fetched.map(drop).or_else(|why| remove().and(Err(why)))
 }
 
-/// A copy that lies ready in the place of the old data, while neither may be used.
-struct Staged {
-    /// The real data directory.
-    datadir: PathBuf,
-    aside: Aside,
-    /// The instance's own configuration.
-    kept: PathBuf,
-    _locks: [Lock; 2],
-}
-
-impl Staged {
-    fn new(
-        datadir: PathBuf,
-        aside: Aside,
-        settings: &Values,
-        access: &WriteAccess,
-    ) -> Result<Self, StoreError> {
-        let (copy, old) = (near(&datadir, NEW), near(&datadir, aside.ending()));
-        let locks = [Lock::of_data(&datadir)?, Lock::of_copy(&datadir)?];
-        set_starts(&datadir, Starts::Barred)?;
-        processes::stop(&datadir, Some(SHUTS_DOWN_WITHIN), access)?;
-        let kept = put_configuration_aside(&datadir)?;
-        configure(&copy, &kept, settings)?;
-        for aside in aside.emptied() {
-            remove(&near(&datadir, aside.ending()), access)?;
-        }
-        fs::rename(&copy, &old).map_err(|why| StoreError::file("cannot rename", &copy, why))?;
-        Ok(Self {
-            datadir,
-            aside,
-            kept,
-            _locks: locks,
-        })
-    }
-
-    /// Call it after the exchange.
-    fn finish(self, access: &WriteAccess) -> Result<(), StoreError> {
-        set_starts(&near(&self.datadir, self.aside.ending()), Starts::Allowed)?;
-        remove(&self.kept, access)
-    }
-}
-
-pub(super) async fn swap(
+pub(super) fn swap(
     layout: &Layout,
-    rights: &UserRights,
     aside: Aside,
-    settings: Values,
+    settings: &Values,
     access: &WriteAccess,
 ) -> Result<(), StoreError> {
-    let (datadir, users_access) = (layout.datadir.clone(), access.clone());
-    let as_far_as_the_user_can = move || {
-        let staged = Staged::new(places::real(&datadir)?, aside, &settings, &users_access)?;
-        if places::has_annex(&staged.datadir) {
-            return Ok(Some(staged));
+    let datadir = &layout.datadir;
+    let (lock, _of_copy) = (Lock::of_data(datadir)?, Lock::of_copy(datadir)?);
+    let shelves = |ending| Shelves { datadir, ending };
+    // An operator who needs room may have removed it.
+    if !shelves(NEW).main().join("backup_label").exists() {
+        return Err(StoreError::file(
+            "there is no whole copy in",
+            &shelves(NEW).main(),
+            "the agent makes another",
+        ));
+    }
+    begin(datadir, access)?;
+    let exchange = || {
+        for emptied in aside.emptied() {
+            shelves(emptied.ending()).remove()?;
         }
-        places::exchange_beside(&staged.datadir, aside, &users_access)?;
-        staged.finish(&users_access).map(|()| None)
+        shelves(aside.ending()).fill()?;
+        shelves(NEW).put_back()
     };
-    let Some(staged) = rights.act(as_far_as_the_user_can).await? else {
-        return Ok(());
-    };
-    let (user, roots_access) = (rights.user(), access.clone());
-    let exchange = move || {
-        places::exchange_with_annex(&staged.datadir, aside, user, &roots_access).map(|()| staged)
-    };
-    let (staged, access) = (on_disk(exchange).await?, access.clone());
-    rights.act(move || staged.finish(&access)).await
+    exchange().map_err(not_moved(datadir))?;
+    finish(layout, settings, &lock, access)
 }

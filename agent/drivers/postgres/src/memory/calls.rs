@@ -8,6 +8,7 @@ use tenure_core::failover::store::{
 use tenure_core::values::{Epoch, Millis, Moment, Position};
 
 use super::{FenceOrder, Memory, Stopped, Wishes};
+use crate::facts::jobs::Job;
 use crate::facts::{Notes, Reading};
 use crate::plan::{self, Step};
 
@@ -80,6 +81,8 @@ impl DriverMemory for Memory {
 
     fn rebuild(&mut self, epoch: Epoch) -> Result<(), StoreError> {
         (self.known.notes.rebuild, self.blocked) = (Some(epoch), None);
+        (self.unopened, self.abandoned_copy) = (0, None);
+        self.known.jobs.end_pause(Job::Fetch);
         Ok(())
     }
 

@@ -7,12 +7,12 @@ use tenure_core::failover::store::{Observation, Observed};
 use tenure_core::records::{AckControl, Health, InstanceFacts, OptOut, Unfit, Unmanaged};
 use tenure_core::values::{Attributes, Millis, Moment, Note, grammar};
 
-use super::Memory;
+use super::{Memory, REPLACEMENTS_MAX};
 use crate::conninfo;
+use crate::facts::files::why_not_copied;
 use crate::facts::jobs::Job;
 use crate::facts::obstacles::obstacles;
-use crate::facts::snapshot::Slot;
-use crate::facts::{Facts, Reading, Role, ServerState};
+use crate::facts::{Facts, Reading, ServerState};
 
 /// How long an instance counts as failing if only an operator can help. After that the leader lets
 /// it try again.
@@ -20,10 +20,8 @@ const BLOCKED_FOR: Millis = Millis(60_000);
 /// A promotion cannot be cancelled. If it replays nothing for this long, the leader may choose
 /// another instance.
 const PROMOTION_STALLS_AFTER: Millis = Millis(10_000);
-/// The value of `may_differ` that accepts the loss of logical slots in a failover.
-const LOGICAL_SLOTS: &str = "logical_slots";
 
-const NO_START: &str = "the agent could not start this server again after a fence. Run `tenure adopt` as root, or \
+pub(super) const NO_START: &str = "the agent could not start this server again after a fence. Run `tenure adopt` as root, or \
     set `start` in its settings";
 
 const HANGS_IN_RESTORE: &str = "the replay still waits for a restore_command, so this standby can neither follow nor \
@@ -46,6 +44,7 @@ impl Memory {
                 Observation::clone(seen)
             }
         };
+        self.process.reported_losses = seen.facts.left_behind.clone().unwrap_or_default();
         let notes = &mut self.known.notes;
         seen.facts.needs_copy = notes.needs_copy;
         seen.facts.ack_control = Some(AckControl::PerReplica);
@@ -91,6 +90,11 @@ impl Memory {
                  failed ({})",
                 failure.unwrap_or("it was interrupted")
             ),
+            (None, _) if self.unopened >= REPLACEMENTS_MAX => {
+                "the server keeps exiting even with a copy of the primary's data, so the agent makes no more copies. \
+                 Its log has the cause"
+                    .to_owned()
+            }
             (None, _) if known.is_left_stopped => {
                 "the server was shut down, so the agent leaves it stopped. Start it when you are done".to_owned()
             }
@@ -137,7 +141,7 @@ impl Memory {
         }
         // A failover could not detach it, and would wait for that.
         if facts.own.status.in_recovery && self.process.files.are_ignored {
-            return self.problem_in_files(facts);
+            return self.process.files.problem();
         }
         if facts.own.status.waits_for_archive() {
             return Some(HANGS_IN_RESTORE.to_owned());
@@ -171,13 +175,8 @@ impl Memory {
             .known
             .activity()
             .or(self.failed_job().filter(|_| role != Observed::Writable));
-        let unlinked = (role == Observed::Following { linked: false }).then(|| match &notes.link {
-            Some(link) => format!(
-                "the replication link to {} is down. See the server's log",
-                link.primary
-            ),
-            None => "the replication link is down. See the server's log".to_owned(),
-        });
+        let unlinked =
+            (role == Observed::Following { linked: false }).then(|| self.why_unlinked(facts));
         let errors = [
             failing.clone(),
             probe.why,
@@ -216,30 +215,58 @@ impl Memory {
         Some(senders.find(|sender| sender.name == name)?.counts)
     }
 
-    fn problem_in_files(&self, facts: &Facts) -> Option<String> {
-        let primary = self
-            .primary
-            .as_ref()
-            .filter(|_| facts.own.status.in_recovery);
-        let limits = &primary.unwrap_or(&facts.own).server.limits;
-        self.process.files.problem(limits)
+    /// Why a standby has no link. Only the replay starts a receiver.
+    fn why_unlinked(&self, facts: &Facts) -> String {
+        let status = &facts.own.status;
+        let link = self.notes().link.as_ref();
+        let to = link
+            .map(|link| format!(" to {}", link.primary))
+            .unwrap_or_default();
+        let why = if status.waits_for_delay() {
+            let delay = Millis(status.apply_delay_ms);
+            format!(
+                ", because PostgreSQL connects again only when it has replayed all that it has, which \
+                 recovery_min_apply_delay puts off by up to {delay}. The primary keeps the WAL meanwhile"
+            )
+        } else if status.is_replay_paused {
+            ", because the replay is paused".to_owned()
+        } else if status.waits_for_readers() {
+            ", because a query holds up the replay".to_owned()
+        } else {
+            ". See the server's log".to_owned()
+        };
+        format!("the replication link{to} is down{why}")
+    }
+
+    /// What an operator should know, although it is no trouble of the running server.
+    fn remarks(&self) -> impl Iterator<Item = String> {
+        let unreadable = self.process.data_files.unreadable.as_deref();
+        let abandoned = self.abandoned_copy.as_ref().map(|why| {
+            format!("this standby keeps its data, because the copy that was ordered has failed ({why}). Order it again, or restart the agent to clear this")
+        });
+        let all = [
+            self.process.files.pending_restart(),
+            unreadable.map(why_not_copied),
+            abandoned,
+        ];
+        all.into_iter().flatten()
     }
 
     /// What an operator should change, although the instance may serve.
     fn warnings(&self, facts: &Facts) -> Vec<String> {
         let (known, status) = (&self.known, &facts.own.status);
-        let mut warnings = Vec::from_iter(self.problem_in_files(facts));
+        let mut warnings = Vec::from_iter(self.process.files.problem());
         if status.is_replay_paused && facts.lower_limits.is_empty() {
             warnings.push("the replay is paused. Run `SELECT pg_wal_replay_resume()`".to_owned());
         }
-        if let Some(file) = self
+        let retention = self
             .process
-            .archiver_fails_at
+            .retention
             .as_ref()
-            .filter(|_| !status.in_recovery)
-        {
+            .filter(|_| !status.in_recovery);
+        if let Some(file) = retention.and_then(|retention| retention.archiver_fails_at.as_ref()) {
             warnings.push(format!(
-                "the archiver fails at {file}, so a restore would lack the later commits. See the server's log"
+                "the archiver fails or hangs at {file}, so a restore would lack the later commits. See the server's log"
             ));
         }
         if let Some(why) = known.jobs.failure(Job::Rearchive) {
@@ -254,48 +281,10 @@ impl Memory {
             warnings.push(NO_START.to_owned());
         }
         warnings.extend(self.weakened_link());
-        warnings.extend(self.slots_at_risk(facts));
+        if let Some(why) = known.jobs.failure(Job::Restart) {
+            warnings.push(format!("the restart has failed ({why})"));
+        }
         warnings
-    }
-
-    /// Names the logical slots that a failover would lose. The agent never creates one again,
-    /// because its consumer would skip changes without noticing.
-    fn slots_at_risk(&self, facts: &Facts) -> Option<String> {
-        let own = &facts.own.status;
-        if self.known.settings.accepts(LOGICAL_SLOTS) {
-            return None;
-        }
-        let names = |slots: &[Slot], is_lost: &dyn Fn(&Slot) -> bool| {
-            let lasting = slots
-                .iter()
-                .filter(|slot| slot.is_logical && !slot.is_temporary);
-            let lost = Vec::from_iter(
-                lasting
-                    .filter(|slot| is_lost(slot))
-                    .map(|slot| slot.name.clone()),
-            );
-            (!lost.is_empty()).then(|| grammar::listed(&lost))
-        };
-        if !own.in_recovery {
-            let lost = names(&own.slots, &|slot| !slot.fails_over)?;
-            return Some(format!(
-                "a failover would lose the logical slot {lost}. From version 17 on, create it with `failover`. To \
-                 accept the loss, add \"{LOGICAL_SLOTS}\" to may_differ in the agents' settings"
-            ));
-        }
-        let primary = self
-            .primary
-            .as_ref()
-            .filter(|_| self.notes().role == Role::Standby)?;
-        let is_usable =
-            |copy: &Slot| copy.is_synced && !copy.is_temporary && copy.keeps_from.is_some();
-        let is_missing =
-            |slot: &Slot| slot.fails_over && !own.slot(&slot.name).is_some_and(is_usable);
-        let missing = names(&primary.status.slots, &is_missing)?;
-        Some(format!(
-            "this standby has no usable copy of the logical slot {missing}, so a failover to it would lose that slot. \
-             PostgreSQL makes the copy once the slot's consumer has moved on"
-        ))
     }
 
     fn instance_facts(&self, facts: &Facts, warnings: &[String], now: Moment) -> InstanceFacts {
@@ -316,7 +305,10 @@ impl Memory {
             },
         };
         let backlog = own.wal.end().beyond(own.wal.replayed) >> 20;
+        let warnings = Vec::from_iter(warnings.iter().cloned().chain(self.remarks()));
         InstanceFacts {
+            left_behind: Some(self.losses(own)).filter(|lost| !lost.is_empty()),
+            restart: self.process.files.restart_need(own),
             version: Some(Note::truncated(&own.server.version)),
             // Among standbys that are equally complete, the leader prefers the one that can serve
             // soonest.

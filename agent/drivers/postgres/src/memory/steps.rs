@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tenure_client::store::StoreError;
 use tenure_core::failover::store::{Aspect, FenceKind, Goal, StoreRequest};
-use tenure_core::records::CopyNeed;
+use tenure_core::records::{CopyNeed, RestartNeed};
 use tenure_core::values::{Epoch, Millis, Moment, Position};
 
 use super::{HANDS_OVER_FOR, Memory};
@@ -12,8 +12,8 @@ use crate::facts::jobs::{Job, JobOutput};
 use crate::facts::names::StandbyList;
 use crate::facts::snapshot::{Setting, Values};
 use crate::facts::wal::Lsn;
-use crate::facts::{Facts, Replacement, Role};
-use crate::plan::Step;
+use crate::facts::{Facts, Reading, Replacement, Role};
+use crate::plan::{Lowering, Step};
 
 /// What a fence must do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +36,8 @@ impl Step {
     pub(crate) fn job(&self) -> Option<Job> {
         match self {
             Self::Start => Some(Job::Start),
+            Self::Restart(_) => Some(Job::Restart),
+            Self::Restore(..) => Some(Job::Restore),
             Self::EndRecovery(_) => Some(Job::EndRecovery),
             Self::Checkpoint => Some(Job::Checkpoint),
             Self::CheckpointPrimary(_) => Some(Job::CheckpointPrimary),
@@ -54,6 +56,7 @@ impl Step {
             | Self::Promote(_)
             | Self::AwaitPromotion
             | Self::EndReaders
+            | Self::ResumeReplay
             | Self::EndSenders(_)
             | Self::PausePooler(_)
             | Self::Depose(_)
@@ -74,7 +77,10 @@ impl Memory {
                 (Some(goal), *aspect)
             }
             StoreRequest::Fence(_) => (None, Aspect::Role),
-            StoreRequest::Reach { .. } | StoreRequest::Probe(_) | StoreRequest::Rebuild(_) => {
+            StoreRequest::Reach { .. }
+            | StoreRequest::Probe(_)
+            | StoreRequest::Rebuild(_)
+            | StoreRequest::Restart => {
                 return;
             }
         };
@@ -87,8 +93,11 @@ impl Memory {
                 let is_pause = aspect == Aspect::Pause && goal.pause.is_some();
                 let has_begun = is_pause && !std::mem::replace(&mut process.is_pausing, true);
                 process.is_pausing = is_pause;
+                process.has_had_last_look &= is_pause;
                 process.is_checkpoint_due = is_pause && (has_begun || process.is_checkpoint_due);
                 self.epoch = Some(goal.epoch);
+                self.abandoned_copy = None;
+                self.known.jobs.forget(Job::Restore);
                 self.give_up_copy();
             }
             Some(Goal::Replica { epoch, .. }) => {
@@ -128,7 +137,7 @@ impl Memory {
             .for_each(|job| self.known.jobs.begin(job));
         let (notes, process) = (&mut self.known.notes, &mut self.process);
         match step {
-            Step::Stop | Step::EndRecovery(_) => notes.is_start_due = true,
+            Step::Stop | Step::Restart(_) | Step::EndRecovery(_) => notes.is_start_due = true,
             Step::Start => {
                 if let Some(Replacement::Written { starts, .. }) = &mut notes.replacement {
                     *starts += 1;
@@ -173,6 +182,8 @@ impl Memory {
             | Step::EndReceiver(_)
             | Step::AwaitPromotion
             | Step::EndReaders
+            | Step::ResumeReplay
+            | Step::Restore(..)
             | Step::EndSenders(_)
             | Step::WakeReceiver
             | Step::CheckpointPrimary(_)
@@ -221,6 +232,37 @@ impl Memory {
         self.fetching = Some(epoch);
     }
 
+    /// A standby that has replicated goes back into service, instead of waiting for a copy that
+    /// does not work.
+    fn job_failed(&mut self, job: Job, why: String) {
+        let notes = &mut self.known.notes;
+        let is_sound = notes.replacement.is_none() && self.process.has_streamed;
+        if job == Job::Fetch && is_sound && notes.rebuild.take().is_some() {
+            (notes.needs_copy, self.abandoned_copy) = (None, Some(why));
+            return self.known.jobs.forget(job);
+        }
+        self.known.jobs.pause(job, Some(why));
+    }
+
+    /// The step for an operator's order to restart.
+    pub(crate) fn restart_step(&self, reading: &Reading) -> Result<Step, StoreError> {
+        let refused = |why: &str| Err(StoreError::Blocked(why.to_owned()));
+        let (known, files) = (&self.known, &self.process.files);
+        let Some(facts) = reading.facts() else {
+            return refused("the server does not answer");
+        };
+        if let Some(why) = files.problem().or(known.activity().map(str::to_owned)) {
+            return refused(&why);
+        }
+        if !known.settings.can_start() {
+            return refused(super::report::NO_START);
+        }
+        Ok(Step::Restart(match files.restart_need(&facts.own) {
+            Some(RestartNeed::PrimaryFirst) => Lowering::AsPrimary,
+            Some(RestartNeed::Pending | RestartNeed::WouldFail) | None => Lowering::AsFarAsPrimary,
+        }))
+    }
+
     pub(super) fn job_ended(&mut self, job: Job, result: Result<JobOutput, StoreError>) {
         let (known, process) = (&mut self.known, &mut self.process);
         let epoch = self
@@ -228,11 +270,13 @@ impl Memory {
             .take_if(|_| matches!(job, Job::Rewind | Job::Fetch | Job::Swap));
         let output = match result {
             Ok(output) => output,
-            Err(why) => return known.jobs.pause(job, Some(why.to_string())),
+            Err(why) => return self.job_failed(job, why.to_string()),
         };
         // Only an answer of the server shows that a start has worked.
         match job {
-            Job::Start | Job::EndRecovery => known.jobs.pause(job, None),
+            Job::Start | Job::EndRecovery | Job::Restart | Job::Restore => {
+                known.jobs.pause(job, None)
+            }
             Job::Checkpoint
             | Job::CheckpointPrimary
             | Job::SaveTail
@@ -251,7 +295,7 @@ impl Memory {
                 process.is_checkpoint_due = false;
                 known.notes.is_list_pending &= process.wants_checkpoint;
             }
-            (Job::EndRecovery, _) => known.jobs.end_pause(Job::Start),
+            (Job::EndRecovery | Job::Restart, _) => known.jobs.end_pause(Job::Start),
             (Job::Fetch, _) => known.fetched = epoch,
             (Job::Rewind | Job::Swap, _) => {
                 let epoch = epoch.unwrap_or(Epoch(0));
@@ -266,7 +310,10 @@ impl Memory {
                     .map(|own| own.wal.history.timeline());
             }
             (Job::ResumePooler, _) => known.notes.is_resume_due = false,
-            (Job::Start | Job::CheckpointPrimary | Job::SaveTail, JobOutput::Done) => {}
+            (
+                Job::Start | Job::Restore | Job::CheckpointPrimary | Job::SaveTail,
+                JobOutput::Done,
+            ) => {}
         }
     }
 

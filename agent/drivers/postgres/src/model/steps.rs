@@ -84,12 +84,15 @@ impl Cluster {
             Step::AwaitPromotion => self.let_server_work(world, node),
             Step::Slots(orders) => self.order_slots(world, node, orders),
             Step::EndReaders
+            | Step::ResumeReplay
+            | Step::Restore(..)
             | Step::PausePooler(_)
             | Step::ResumePooler(_)
             | Step::Rearchive(..) => {
                 unreachable!("the model has no queries, no pooler and no archive")
             }
             Step::Start
+            | Step::Restart(_)
             | Step::EndRecovery(_)
             | Step::Checkpoint
             | Step::CheckpointPrimary(_)
@@ -229,6 +232,9 @@ impl Cluster {
             | Step::Promote(_)
             | Step::AwaitPromotion
             | Step::EndReaders
+            | Step::ResumeReplay
+            | Step::Restart(_)
+            | Step::Restore(..)
             | Step::EndSenders(_)
             | Step::PausePooler(_)
             | Step::ResumePooler(_)

@@ -11,6 +11,9 @@ impl fmt::Display for Step {
         match self {
             Self::Stop => write!(f, "stopping the server"),
             Self::Start => write!(f, "starting the server"),
+            Self::Restart(_) => write!(f, "restarting the server"),
+            Self::Restore(..) => write!(f, "fetching WAL from the archive"),
+            Self::ResumeReplay => write!(f, "resuming the replay"),
             Self::EndRecovery(_) => write!(f, "ending a recovery that waits for more WAL"),
             Self::Configure(values) => {
                 let names = Vec::from_iter(values.keys().map(|setting| setting.name()));

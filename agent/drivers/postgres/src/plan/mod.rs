@@ -38,6 +38,11 @@ pub(crate) enum Step {
     /// The fence: ends all processes, so that the server starts as a standby of nobody.
     Stop,
     Start,
+    /// Stops the server in order, so that it starts with its new settings.
+    Restart(Lowering),
+    /// Fetches these segments with the operator's `restore_command`, and lets the server replay
+    /// them.
+    Restore(String, Vec<SegmentRange>),
     /// Lets a server open that waits for more WAL of this timeline, which nobody else writes.
     EndRecovery(u32),
     /// Changes settings and reloads them.
@@ -52,6 +57,7 @@ pub(crate) enum Step {
     Promote(Epoch),
     AwaitPromotion,
     EndReaders,
+    ResumeReplay,
     EndSenders(Vec<u32>),
     PausePooler(Millis),
     /// Lets the pooler's clients go on, at this primary if it is known.
@@ -74,6 +80,14 @@ pub(crate) enum Step {
     Slots(Vec<SlotOrder>),
     /// Hands the archiver these segments and history files of earlier timelines.
     Rearchive(Vec<SegmentRange>, Vec<u32>),
+}
+
+/// How far a restart lowers the limits that a standby must share with its primary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(crate) enum Lowering {
+    AsFarAsPrimary,
+    /// The server writes the new limits into its own WAL, which only a primary may do.
+    AsPrimary,
 }
 
 /// The WAL that only this instance has.

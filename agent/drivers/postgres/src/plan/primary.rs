@@ -115,6 +115,12 @@ fn pause(
     lasting: Millis,
     attempt: &Attempt<Step>,
 ) -> Option<Next<Step>> {
+    // The leader may cancel the switchover when it hears of them, so they come before the pause.
+    if facts.has_unreported_losses {
+        return Some(Next::NotYet(
+            "the leader has yet to hear what a move would lose".to_owned(),
+        ));
+    }
     if facts.is_checkpoint_due && facts.probe.stalled == Millis(0) {
         return Some(checkpoint(known, attempt));
     }

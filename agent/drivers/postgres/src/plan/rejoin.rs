@@ -6,7 +6,7 @@
 //! | no WAL beyond the fork | attaches it |
 //! | WAL beyond the fork | saves that WAL, and runs `pg_rewind` |
 //! | such WAL, but `pg_rewind` cannot work or has failed | copies all data, and keeps the old directory |
-//! | less WAL than the primary still keeps | copies all data |
+//! | less WAL than the primary still keeps | fetches the rest from the archive, or else copies all data |
 //! | the data of another cluster | leaves it to an operator, unless it is empty |
 
 use tenure_agent::driver::rejoin::{
@@ -14,7 +14,7 @@ use tenure_agent::driver::rejoin::{
     RejoinPermission, SetAside, needs_operator,
 };
 use tenure_agent::driver::settings::OnDiverged;
-use tenure_core::failover::store::{Attempt, Intent, Next, ReplicaKind, StepKind};
+use tenure_core::failover::store::{Attempt, Intent, Next, Planned, ReplicaKind, StepKind};
 use tenure_core::records::CopyNeed;
 use tenure_core::values::{Endpoint, Epoch, grammar};
 
@@ -31,6 +31,8 @@ const OLD_DIRECTORY: SetAside = SetAside::ByReplacement {
     saved: None,
 };
 const REWIND: &str = "rewinding its data";
+/// After this many tries that have not led to a link, the archive counts as incomplete.
+const RESTORES_MAX: u32 = 3;
 
 /// The parts of `Goal::Replica`.
 #[derive(Debug, Clone, Copy)]
@@ -138,6 +140,16 @@ pub(super) fn plan(
         Some(Err(why)) => return Next::NotYet(why.clone()),
         None => return Next::Wait(SOON),
     };
+    // The same goes for a pause. But a standby that has paused for its low limits would exit.
+    let is_paused = facts.own.status.is_replay_paused && facts.lower_limits.is_empty();
+    if is_paused
+        && target.kind == ReplicaKind::Member
+        && !attempt.taken.contains(&Step::ResumeReplay)
+    {
+        let planned = Planned::new(StepKind::Role, Step::ResumeReplay);
+        let notice = "the agent has resumed the paused replay, without which the standby could not connect to its primary";
+        return Next::Take(planned.telling([notice.to_owned()]));
+    }
     let finding = match compare(facts, known, primary) {
         _ if is_ordered => Finding::not_compared("an operator has ordered it"),
         Comparison::Found(finding) => finding,
@@ -193,9 +205,11 @@ fn compare(facts: &Facts, known: &Known, primary: &Snapshot) -> Comparison {
                 RejoinMethod::Attach,
             ));
         }
-        Kinship::Same | Kinship::Unrelated => return Comparison::Found(covered(own, primary)),
+        Kinship::Same | Kinship::Unrelated => {
+            return Comparison::Found(covered(facts, known, primary));
+        }
         Kinship::Ancestor(fork) if own.wal.end() <= fork => {
-            return Comparison::Found(covered(own, primary));
+            return Comparison::Found(covered(facts, known, primary));
         }
         Kinship::Ancestor(fork) | Kinship::Branch(fork) | Kinship::Clash(fork) => fork,
     };
@@ -206,7 +220,7 @@ fn compare(facts: &Facts, known: &Known, primary: &Snapshot) -> Comparison {
         return Comparison::Moving;
     }
     Comparison::Found(match kinship {
-        Kinship::Ancestor(_) if own.wal.replayed <= fork => covered(own, primary),
+        Kinship::Ancestor(_) if own.wal.replayed <= fork => covered(facts, known, primary),
         Kinship::Same
         | Kinship::Unrelated
         | Kinship::Ancestor(_)
@@ -246,10 +260,26 @@ fn has_wal_from(server: &Snapshot, place: Lsn) -> bool {
     })
 }
 
-fn covered(own: &Snapshot, primary: &Snapshot) -> Finding {
+/// The step that fetches what lies between the standby's WAL and the oldest of its primary. None if
+/// there is no such gap, or no archive that could fill it.
+fn restore(facts: &Facts, known: &Known, primary: &Snapshot) -> Option<Step> {
+    let command = facts.restore_command.clone()?;
+    let (size, oldest) = (
+        primary.server.segment_size,
+        primary.retention.as_ref()?.oldest,
+    );
+    let (first, end) = (size.number_of(facts.own.wal.end()), size.number_of(oldest));
+    let is_hopeful =
+        known.jobs.tries(Job::Restore) < RESTORES_MAX || !known.jobs.may_begin(Job::Restore);
+    (first < end && is_hopeful)
+        .then(|| Step::Restore(command, primary.wal.history.segments(size, first, end)))
+}
+
+fn covered(facts: &Facts, known: &Known, primary: &Snapshot) -> Finding {
+    let own = &facts.own;
     let method = if is_misled(own, primary) {
         RejoinMethod::copy("it expects a timeline that was given up")
-    } else if has_wal_from(primary, own.wal.end()) {
+    } else if has_wal_from(primary, own.wal.end()) || restore(facts, known, primary).is_some() {
         RejoinMethod::Attach
     } else {
         RejoinMethod::copy("the primary no longer has the WAL that it needs")
@@ -273,6 +303,7 @@ fn diverged(facts: &Facts, known: &Known, primary: &Snapshot, fork: Lsn) -> Find
         Kinship::Clash(_)
     );
     let may_rewind = own.server.logs_hints
+        && !primary.status.skips_full_pages
         && !is_clash
         && !is_misled(own, primary)
         && has_wal_from(own, fork)
@@ -409,7 +440,7 @@ impl Situation<'_> {
             RejoinDecision::Attach(permission) => self.prepare().unwrap_or_else(|| {
                 let is_set = changes_for(facts, &known.settings, &link).is_empty();
                 match is_set && known.notes.link.as_ref() == Some(&link) {
-                    true => role(Step::WakeReceiver),
+                    true => self.reconnect(),
                     false => Next::Take(permission.plan(|permit| Step::Attach(link, permit))),
                 }
             }),
@@ -419,6 +450,14 @@ impl Situation<'_> {
             RejoinDecision::Copy(permission) => self
                 .prepare()
                 .unwrap_or_else(|| copy(known, target, permission, attempt.open_intent.as_ref())),
+        }
+    }
+
+    fn reconnect(&self) -> Next<Step> {
+        let restoring = restore(self.facts, self.known, self.primary);
+        match restoring.filter(|_| self.known.jobs.may_begin(Job::Restore)) {
+            Some(step) => Next::step(StepKind::Routine, step),
+            None => Next::step(StepKind::Role, Step::WakeReceiver),
         }
     }
 

@@ -4,7 +4,7 @@ use tenure_core::failover::store::{Goal, Next, Planned, Repair, Repairs, StepKin
 use tenure_core::values::Endpoint;
 
 use super::rejoin::{Target, replace_unread};
-use super::{Step, lacks_passfile, primary, slots, wanted};
+use super::{Lowering, Step, lacks_passfile, primary, slots, wanted};
 use crate::facts::jobs::Job;
 use crate::facts::snapshot::Values;
 use crate::facts::{Facts, Known, Reading, Role, ServerState};
@@ -207,6 +207,16 @@ fn of_standby(
     let primary = primary.filter(|primary| is_linked && !primary.status.in_recovery);
     if let Some(primary) = primary {
         steps.extend(keep_slots(slots::of_standby(own, known, at, primary)));
+    }
+    // It has stopped its replay. To wait for its turn in a round of patches would wait for ever.
+    if !facts.lower_limits.is_empty()
+        && facts.is_raise_pending
+        && known.settings.can_start()
+        && known.jobs.may_begin(Job::Restart)
+    {
+        let problem = "the standby needs the higher limits in its files to follow its primary";
+        let step = Step::Restart(Lowering::AsFarAsPrimary);
+        steps.push(repair(problem, StepKind::Routine, step));
     }
     // A reload takes the processor from a failover, whose writers wait for this link.
     match is_linked {

@@ -14,6 +14,9 @@ use crate::facts::snapshot::{Retention, Slot, Snapshot};
 use crate::facts::wal::Lsn;
 use crate::facts::{Facts, Known};
 
+/// The first major version in which a logical slot can be made or read on a standby.
+const DECODES_ON_STANDBYS_FROM: u32 = 16;
+
 /// What brings the slot of this name to `target`, or at least into being.
 fn orders_for(own: &Snapshot, name: &str, target: Option<Lsn>) -> Vec<SlotOrder> {
     let create = SlotOrder::Create(name.to_owned());
@@ -68,13 +71,16 @@ pub(super) fn of_standby(
         .as_ref()
         .map(|retention| retention.checkpoint);
     wanted.extend(checkpoint.map(|checkpoint| (slot_of(at), checkpoint)));
-    // A former primary's own failover slot keeps PostgreSQL from copying that of its successor.
-    let is_in_the_way = |slot: &Slot| {
-        let theirs = primary.status.slot(&slot.name);
-        slot.fails_over && !slot.is_synced && theirs.is_some_and(|theirs| theirs.fails_over)
+    // A slot from its time as primary keeps WAL here, and dead rows at the successor. One that
+    // fails over also keeps PostgreSQL from copying the successor's.
+    let is_orphan = |slot: &Slot| {
+        let needs_primary = slot.is_logical && own.server.major < DECODES_ON_STANDBYS_FROM;
+        known.notes.lost_slots.contains(&slot.name)
+            || needs_primary
+            || (slot.fails_over && !slot.is_synced)
     };
     let mut orders = drop_unused(own, |slot| {
-        (slot.is_of_agent() && !wanted.contains_key(&slot.name)) || is_in_the_way(slot)
+        !wanted.contains_key(&slot.name) && (slot.is_of_agent() || is_orphan(slot))
     });
     for (name, target) in &wanted {
         orders.extend(orders_for(own, name, Some(*target)));

@@ -10,13 +10,16 @@ use tenure_agent::driver::{DriverFuture, LongStep};
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::values::Endpoint;
 
-use super::tail;
+use super::{restore, tail};
 use crate::Postgres;
-use crate::connection::{Connector, Session};
-use crate::facts::Facts;
-use crate::facts::jobs::JobOutput;
-use crate::host::{Answer, Host, StartAfter, Task};
-use crate::plan::{self, Step};
+use crate::connection::{Connection, Connector, Error, Session};
+use crate::data_files::open_patient;
+use crate::facts::files::why_not_copied;
+use crate::facts::jobs::{Job, JobOutput};
+use crate::facts::snapshot::{Setting, Values};
+use crate::facts::{Facts, Link};
+use crate::host::{Answer, Host, StartAfter, Tablespace, Task};
+use crate::plan::{self, Lowering, Step};
 use crate::settings::Settings;
 use crate::sql::{self, Statement};
 
@@ -95,8 +98,13 @@ async fn start(
     settings: Arc<Settings>,
     host: Host,
     after: StartAfter,
+    is_retry: bool,
     access: WriteAccess,
 ) -> Result<JobOutput, StoreError> {
+    // That takes too long for every start, and a failover may be waiting for this one.
+    if is_retry {
+        host.ask(Task::HoldLimits, &access).await?;
+    }
     if host.ask(Task::Start(after), &access).await? == Answer::LeftStopped {
         return Ok(JobOutput::LeftStopped);
     }
@@ -122,6 +130,52 @@ async fn end_recovery(
         host.ask(Task::EndRecovery, &access).await?;
     }
     Ok(())
+}
+
+/// `noted` is as for [`end_recovery`]. The usual repair starts the server.
+async fn restart(
+    (host, own): (Host, Connector),
+    lowering: Lowering,
+    noted: impl Future<Output = Result<(), StoreError>>,
+    access: WriteAccess,
+) -> Result<(), StoreError> {
+    noted.await?;
+    send_alone(own, sql::end_logical_senders(), access.clone()).await?;
+    host.ask(Task::Restart(lowering), &access).await.map(drop)
+}
+
+/// Fails before the primary makes a checkpoint or sends anything, if a copy cannot work.
+async fn tablespaces_of(primary: Connector) -> Result<Vec<Tablespace>, StoreError> {
+    let asking = async {
+        let connection = open_patient(&primary).await?;
+        let unreadable: Option<String> = connection.ask(&sql::files::unreadable_file()).await?;
+        Ok((
+            unreadable,
+            connection.ask(&sql::files::tablespaces()).await?,
+        ))
+    };
+    let failed = |why: Error| why.about(&primary.endpoint, "listing its files");
+    match asking.await.map_err(failed)? {
+        (None, tablespaces) => Ok(tablespaces),
+        (Some(file), _) => Err(StoreError::Stalled {
+            what: format!("at the primary, {}", why_not_copied(&file)),
+        }),
+    }
+}
+
+/// `pg_rewind` fails at a socket in its source (`host/signal.rs`). There is none while the returned
+/// session lasts.
+async fn show_signal(primary: &Connector, access: &WriteAccess) -> Result<Connection, StoreError> {
+    let showing = async {
+        let connection = open_patient(primary).await?;
+        connection
+            .change(&sql::files::show_signal(), access)
+            .await?;
+        Ok(connection)
+    };
+    showing
+        .await
+        .map_err(|why: Error| why.about(&primary.endpoint, "preparing the rewind"))
 }
 
 impl Postgres {
@@ -156,14 +210,23 @@ impl Postgres {
         let size = facts.map(|facts| facts.own.server.segment_size);
         Some(match step {
             Step::Start => {
-                let is_ours = self.shell.memory().notes().is_start_due || settings.helper.is_none();
-                let after = if is_ours {
-                    StartAfter::Any
-                } else {
-                    StartAfter::Crash
+                let known = self.shell.memory().known();
+                let after = match known.notes.is_start_due || settings.helper.is_none() {
+                    true => StartAfter::Any,
+                    false => StartAfter::Crash,
                 };
-                Box::pin(start(settings, host, after, access))
+                let is_retry = known.jobs.tries(Job::Start) > 0;
+                Box::pin(start(settings, host, after, is_retry, access))
             }
+            Step::Restart(lowering) => {
+                done(restart((host, own), *lowering, self.shell.flush(), access))
+            }
+            Step::Restore(command, segments) => done(restore::restore(
+                own,
+                command.clone(),
+                (segments.clone(), size?),
+                access,
+            )),
             Step::EndRecovery(timeline) => {
                 done(end_recovery(host, *timeline, self.shell.flush(), access))
             }
@@ -187,16 +250,7 @@ impl Postgres {
                     send_alone(own, sql::switch_wal(), access).await
                 })
             }
-            Step::Rewind(..) | Step::Fetch(..) | Step::Swap(..) => {
-                let (task, noted) = (self.replacing_task(step)?, self.shell.flush());
-                done(async move {
-                    // An agent that starts after a crash must know that the files may be damaged.
-                    noted.await?;
-                    host.ask(Task::WritePassfile(settings.passfile_text()), &access)
-                        .await?;
-                    host.ask(task, &access).await.map(drop)
-                })
-            }
+            Step::Rewind(..) | Step::Fetch(..) | Step::Swap(..) => self.replacing(step, access)?,
             Step::Stop
             | Step::Configure(_)
             | Step::StartFenced
@@ -206,6 +260,7 @@ impl Postgres {
             | Step::Promote(_)
             | Step::AwaitPromotion
             | Step::EndReaders
+            | Step::ResumeReplay
             | Step::EndSenders(_)
             | Step::PausePooler(_)
             | Step::Depose(_)
@@ -217,30 +272,69 @@ impl Postgres {
         })
     }
 
-    fn replacing_task(&self, step: &Step) -> Option<Task> {
+    fn replacing(&mut self, step: &Step, access: WriteAccess) -> Option<Work> {
+        let (settings, host) = (Arc::clone(&self.settings), self.host());
+        let (task, noted) = (self.replacing_task(step)?, self.shell.flush());
+        let source = if let Step::Rewind(_, link, _) = step {
+            Some(self.connector.to(&link.primary))
+        } else {
+            None
+        };
+        Some(done(async move {
+            // An agent that starts after a crash must know that the files may be damaged.
+            noted.await?;
+            let passfile = Task::WritePassfile(settings.passfile_text());
+            host.ask(passfile, &access).await?;
+            let _until_rewound = match source {
+                Some(source) => Some(show_signal(&source, &access).await?),
+                None => None,
+            };
+            host.ask(task.await?, &access)
+                .await
+                .map(drop)
+                .inspect_err(|why| tracing::warn!(%why, "a rewind or a copy has failed"))
+        }))
+    }
+
+    fn replacing_task(
+        &self,
+        step: &Step,
+    ) -> Option<DriverFuture<'static, Result<Task, StoreError>>> {
         let passfile = self.shell.memory().notes().layout.as_ref()?.passfile();
         let former = self.shell.memory().notes().former_link();
         let source = |primary| self.settings.conninfo(primary, &passfile, former);
-        if let Step::Rewind(_, link, _) = step {
-            let (source, settings) = (
-                source(&link.primary),
-                plan::settings_of(&self.settings, link),
-            );
-            return Some(Task::Rewind { source, settings });
-        }
         if let Step::Fetch(_, primary, _) = step {
             let (source, mib_per_second) = (source(primary), self.settings.copy_mib_per_second);
-            return Some(Task::Fetch {
-                source,
-                mib_per_second,
-            });
+            let listing = tablespaces_of(self.connector.to(primary));
+            return Some(Box::pin(async move {
+                Ok(Task::Fetch {
+                    source,
+                    mib_per_second,
+                    tablespaces: listing.await?,
+                })
+            }));
         }
-        let Step::Swap(_, link, aside, _) = step else {
+        let task = if let Step::Rewind(_, link, _) = step {
+            Task::Rewind {
+                source: source(&link.primary),
+                settings: self.settings_after(link),
+            }
+        } else if let Step::Swap(_, link, aside, _) = step {
+            Task::Swap {
+                aside: *aside,
+                settings: self.settings_after(link),
+            }
+        } else {
             return None;
         };
-        Some(Task::Swap {
-            aside: *aside,
-            settings: plan::settings_of(&self.settings, link),
-        })
+        Some(Box::pin(async { Ok(task) }))
+    }
+
+    /// The instance keeps its configuration, where `restore_command` is empty already. One more
+    /// line for it would reach the backups.
+    fn settings_after(&self, link: &Link) -> Values {
+        let mut settings = plan::settings_of(&self.settings, link);
+        settings.remove(&Setting::RestoreCommand);
+        settings
     }
 }

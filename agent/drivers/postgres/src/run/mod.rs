@@ -3,6 +3,7 @@
 mod depose;
 mod jobs;
 pub(crate) mod probe;
+mod restore;
 mod stop;
 mod tail;
 
@@ -164,6 +165,8 @@ impl Postgres {
             Step::ReserveSlot(primary) => self.reserve_slot(primary, access).await?,
             Step::AskForCopy(_) => {}
             Step::Start
+            | Step::Restart(_)
+            | Step::Restore(..)
             | Step::EndRecovery(_)
             | Step::Checkpoint
             | Step::ResumePooler(_)
@@ -179,6 +182,7 @@ impl Postgres {
             | Step::Promote(_)
             | Step::AwaitPromotion
             | Step::EndReaders
+            | Step::ResumeReplay
             | Step::EndSenders(_)
             | Step::Attach(..)
             | Step::WakeReceiver
@@ -229,11 +233,14 @@ impl Postgres {
             Step::EndReceiver(pid) => vec![sql::end_receiver(*pid)],
             Step::Promote(epoch) => vec![sql::promote(*epoch, &parents(facts))],
             Step::EndReaders => vec![sql::end_readers()],
+            Step::ResumeReplay => vec![sql::resume_replay()],
             Step::EndSenders(pids) => vec![sql::end_senders(pids)],
             Step::WakeReceiver => vec![sql::reload()],
             Step::Slots(orders) => orders.iter().map(slot_statement).collect(),
             Step::Stop
             | Step::Start
+            | Step::Restart(_)
+            | Step::Restore(..)
             | Step::EndRecovery(_)
             | Step::WritePassfile
             | Step::CompleteSegment

@@ -4,6 +4,7 @@
 //! needs a `WriteAccess`. Some statements run a fixed shell command as the database's user, in its
 //! data directory: a failover must not wait for the helper to start, and another machine has none.
 
+pub(crate) mod files;
 pub(crate) mod protection;
 
 use std::net::IpAddr;
@@ -35,6 +36,10 @@ pub(crate) const QUIET_SESSION: &str = "-c log_statement=none -c log_min_duratio
 /// The settings that must be at least as high on a standby as on its primary.
 const LIMITS: &str = "ARRAY['max_connections', 'max_worker_processes', 'max_wal_senders', \
     'max_prepared_transactions', 'max_locks_per_transaction']";
+
+/// How the value of a limit begins that the agent holds up. `ALTER SYSTEM` drops comments, but
+/// keeps the spelling of a number, and no operator writes one in hexadecimal digits.
+pub(crate) const HELD: &str = "0x";
 
 /// A statement that changes nothing, and returns one value as text.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -142,6 +147,8 @@ pub(crate) fn status() -> Query {
         'fsync', current_setting('fsync')::bool,
         'allows_alter_system', coalesce(current_setting('allow_alter_system', true), 'on')::bool,
         'limits_slot_wal', current_setting('max_slot_wal_keep_size') <> '-1',
+        'slot_wal_bytes', greatest(0, pg_size_bytes(current_setting('max_slot_wal_keep_size'))),
+        'skips_full_pages', NOT current_setting('full_page_writes')::bool,
         'apply_delay_ms', (1000 * extract(epoch FROM current_setting('recovery_min_apply_delay')::interval))::bigint,
         'senders', (SELECT coalesce(json_agg(json_build_object(
                 'pid', r.pid, 'name', r.application_name, 'address', host(r.client_addr),
@@ -177,7 +184,7 @@ pub(crate) fn status() -> Query {
 /// WAL, and a standby also fetches the history files of timelines that it cannot follow. So this
 /// takes the latest timeline of which it has a segment, before and after the LSNs are read.
 pub(crate) fn wal_end() -> Query {
-    let timeline = "(SELECT greatest(('x' || max(left(name, 8)))::bit(32)::bigint,
+    let timeline = "(SELECT greatest(('x' || max(left(name, 8) COLLATE \"C\"))::bit(32)::bigint,
             (SELECT timeline_id FROM pg_control_checkpoint()))
         FROM pg_ls_dir('pg_wal') name WHERE length(name) = 24 AND name ~ '^[0-9A-F]+$'
             AND left(name, 8) || '.history' IN (SELECT pg_ls_dir('pg_wal')))";
@@ -187,7 +194,7 @@ pub(crate) fn wal_end() -> Query {
         'received', pg_last_wal_receive_lsn(),
         'replayed', pg_last_wal_replay_lsn(),
         'timeline_after', {timeline},
-        'newest_history', (SELECT ('x' || max(left(name, 8)))::bit(32)::bigint
+        'newest_history', (SELECT ('x' || max(left(name, 8) COLLATE \"C\"))::bit(32)::bigint
             FROM pg_ls_dir('pg_wal') name WHERE name ~ '^[0-9A-F]{{8}}[.]history$'))::text"
     ))
 }
@@ -199,18 +206,25 @@ pub(crate) fn history(timeline: u32) -> Query {
     ))
 }
 
+/// Some collations do not sort hexadecimal digits by their value. An archiver that hangs counts no
+/// failure, so the age of its oldest file counts too.
 pub(crate) fn retention() -> Query {
-    let text = "SELECT json_build_object(
-        'oldest', (SELECT min(substr(name, 9)) FROM pg_ls_dir('pg_wal') name WHERE name ~ '^[0-9A-F]{24}$'),
-        'timelines', (SELECT json_agg(DISTINCT ('x' || left(name, 8))::bit(32)::bigint)
-            FROM pg_ls_dir('pg_wal') name WHERE name ~ '^[0-9A-F]{24}$'),
-        'unarchived', (SELECT min(substr(name, 9, 16)) FROM pg_ls_dir('pg_wal/archive_status') name
-            WHERE name ~ '^[0-9A-F]{24}[.]ready$'),
-        'archiver_fails_at', (SELECT last_failed_wal FROM pg_stat_archiver
-            WHERE last_failed_time > coalesce(last_archived_time, '-infinity')
-                AND (pg_stat_file('pg_wal/archive_status/' || last_failed_wal || '.ready', true)).size IS NOT NULL),
+    let text = r#"WITH segment AS MATERIALIZED (SELECT name COLLATE "C" FROM pg_ls_dir('pg_wal') name
+            WHERE name ~ '^[0-9A-F]{24}$'),
+        ready AS MATERIALIZED (SELECT name FROM pg_ls_dir('pg_wal/archive_status') name
+            WHERE name ~ '^[0-9A-F]{24}[.]ready$' ORDER BY substr(name, 9) COLLATE "C" LIMIT 1)
+        SELECT json_build_object(
+        'oldest', (SELECT min(substr(name, 9)) FROM segment),
+        'timelines', (SELECT json_agg(DISTINCT ('x' || left(name, 8))::bit(32)::bigint) FROM segment),
+        'unarchived', (SELECT substr(name, 9, 16) FROM ready),
+        'archiver_fails_at', coalesce(
+            (SELECT last_failed_wal FROM pg_stat_archiver
+                WHERE last_failed_time > coalesce(last_archived_time, '-infinity')
+                    AND (pg_stat_file('pg_wal/archive_status/' || last_failed_wal || '.ready', true)).size IS NOT NULL),
+            (SELECT left(name, 24) FROM ready WHERE current_setting('archive_mode') <> 'off'
+                AND (pg_stat_file('pg_wal/archive_status/' || name, true)).change < now() - interval '1 minute')),
         'checkpoint', redo_lsn,
-        'checkpoint_timeline', timeline_id)::text FROM pg_control_checkpoint()";
+        'checkpoint_timeline', timeline_id)::text FROM pg_control_checkpoint()"#;
     Query(text.to_owned())
 }
 
@@ -219,16 +233,20 @@ pub(crate) fn retention() -> Query {
 pub(crate) fn config_files() -> Query {
     Query(format!(
         "WITH line AS MATERIALIZED (SELECT *, CASE WHEN error IS NOT NULL THEN coalesce(
-            (SELECT pending_restart FROM pg_settings s WHERE s.name = lower(f.name)), error LIKE '%restart%') END AS needs_restart
+                (SELECT pending_restart FROM pg_settings s WHERE s.name = lower(f.name)), error LIKE '%restart%') END AS needs_restart,
+            coalesce(name = ANY ({LIMITS}) AND setting LIKE '{HELD}%', false) AS is_held
             FROM pg_file_settings f)
         SELECT json_build_object(
         'error', (SELECT concat_ws(' ', error, 'for ' || name, 'in line ' || sourceline, 'of ' || sourcefile)
             FROM line WHERE NOT needs_restart ORDER BY seqno LIMIT 1),
         'are_ignored', (SELECT coalesce(bool_or(NOT needs_restart) AND NOT bool_or(applied), false) FROM line),
-        'next_limits', CASE WHEN EXISTS (SELECT FROM line WHERE needs_restart) THEN (
+        'restore_command', (SELECT setting FROM line WHERE lower(name) = 'restore_command' AND setting <> ''
+            ORDER BY seqno DESC LIMIT 1),
+        'pending', coalesce(CASE WHEN EXISTS (SELECT FROM line WHERE needs_restart OR is_held) THEN (
             SELECT json_object_agg(name, coalesce(
-                (SELECT setting FROM line WHERE lower(line.name) = s.name ORDER BY seqno DESC LIMIT 1), boot_val))
-            FROM pg_settings s WHERE pending_restart AND name = ANY ({LIMITS})) END)::text"
+                (SELECT setting FROM line WHERE lower(line.name) = s.name AND NOT is_held ORDER BY seqno DESC LIMIT 1),
+                boot_val, ''))
+            FROM pg_settings s WHERE pending_restart OR name IN (SELECT name FROM line WHERE is_held)) END, '{{}}'))::text"
     ))
 }
 
@@ -262,11 +280,13 @@ pub(crate) fn inspection(node: Option<IpAddr>) -> Query {
             WHERE EXISTS (SELECT FROM unnest(setconfig) pair
                 WHERE pair ~* '^synchronous_commit=(off|local|remote_write|false|no|0)$')),
         'trusting_line', ({trusting}),
-        'has_tablespaces', EXISTS (SELECT FROM pg_tablespace WHERE oid >= 16384),
         'has_patroni', EXISTS (SELECT FROM pg_stat_activity WHERE application_name LIKE 'Patroni%'),
         'compared', json_build_object(
             'wal_level', current_setting('wal_level'),
             'archive_mode', current_setting('archive_mode'),
+            'archive_command', CASE WHEN current_setting('archive_mode') = 'off' THEN 'unused'
+                WHEN concat(current_setting('archive_command'), current_setting('archive_library')) = '' THEN 'empty'
+                ELSE 'set' END,
             'shared_preload_libraries', current_setting('shared_preload_libraries')))::text",
         own = names(),
         trusting = trusting_line(node),
@@ -332,6 +352,13 @@ pub(crate) fn write_without_waiting() -> Statement {
 pub(crate) fn checkpoint() -> Statement {
     Statement("CHECKPOINT".to_owned())
 }
+
+pub(crate) fn resume_replay() -> Statement {
+    Statement("SELECT pg_wal_replay_resume()".to_owned())
+}
+
+/// For version 17 and later. An earlier one would refuse a login with this setting.
+pub(crate) const NO_TRANSACTION_TIMEOUT: &str = "SET transaction_timeout = 0";
 
 pub(crate) fn switch_wal() -> Statement {
     Statement("SELECT pg_switch_wal()".to_owned())
@@ -401,7 +428,12 @@ pub(crate) fn drop_slot(name: &str) -> Statement {
     ))
 }
 
-/// `command` must contain nothing but constants, numbers and quoted words.
+fn quoted_for_shell(word: &str) -> String {
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+/// `command` must contain nothing but constants, numbers, quoted words, and commands from the
+/// server's own configuration.
 fn shell(command: &str) -> String {
     format!("COPY (SELECT WHERE false) TO PROGRAM {}", literal(command))
 }
@@ -422,7 +454,10 @@ pub(crate) fn promote(epoch: Epoch, parents: &[u32]) -> Statement {
 
 /// A promotion removes `standby.signal`, and a running primary ignores a new one.
 pub(crate) fn start_fenced() -> Statement {
-    Statement(shell(": > standby.signal && sync ."))
+    Statement(shell(&format!(
+        "{{ [ -e standby.signal ] || ln {} standby.signal 2> /dev/null || : > standby.signal; }} && sync .",
+        Layout::SIGNAL
+    )))
 }
 
 pub(crate) fn start_as_primary() -> Statement {

@@ -2,7 +2,7 @@
 
 use tenure_agent::driver::ShownPorts;
 
-use super::{OTHER, Query, Statement, TEST_WRITE, literal, shell};
+use super::{OTHER, Query, Statement, TEST_WRITE, literal, quoted_for_shell, shell};
 
 /// The name of the guard's library, and of the file that loads it, without their endings.
 const GUARD: &str = "tenure_guard";
@@ -127,13 +127,9 @@ pub(crate) fn try_guard(guard_dir: &str) -> Statement {
     Statement(format!("LOAD {guard}; LOAD {for_workers}"))
 }
 
-fn quoted_for_shell(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
-}
-
 /// Replaces the configuration file with what `print` makes of `"$f"`, in one step and with its
 /// owner and mode.
-fn rewrite(config_file: &str, print: &str) -> Statement {
+pub(super) fn rewrite(config_file: &str, print: &str) -> Statement {
     Statement(shell(&format!(
         r#"f=$(readlink -f {}) && [ -O "$f" ] && cp -p "$f" "$f.tenure" && {{ {print}; }} > "$f.tenure" && sync "$f.tenure" && mv "$f.tenure" "$f""#,
         quoted_for_shell(config_file)

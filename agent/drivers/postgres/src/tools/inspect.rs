@@ -1,7 +1,6 @@
 //! What `tenure adopt`, `tenure check` and the running agent find wrong with a server.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
 use serde::Deserialize;
@@ -12,6 +11,7 @@ use tenure_core::values::{Endpoint, grammar};
 
 use crate::connection::{Connector, Depth, Error, Session};
 use crate::conninfo;
+use crate::facts::files::ConfigFiles;
 use crate::facts::obstacles::obstacles;
 use crate::facts::snapshot::{Setting, Snapshot, Status};
 use crate::host::find_postmaster;
@@ -32,7 +32,6 @@ pub(super) struct Details {
     unwaiting: Vec<String>,
     /// The first line of `pg_hba.conf` that admits a node without a password, but not everybody.
     trusting_line: Option<u32>,
-    has_tablespaces: bool,
     has_patroni: bool,
     compared: BTreeMap<String, String>,
 }
@@ -118,16 +117,8 @@ impl Inspected {
     pub(super) fn lacks(&self, settings: &Settings) -> Vec<InspectionFinding> {
         let (details, user) = (&self.details, &settings.login.username);
         let mut lacks = obstacles(&self.own);
-        let files = self.own.files.as_ref();
-        let problem = files.and_then(|files| files.problem(&self.own.server.limits));
-        // A standby may well have more than its primary, and only its agent knows both.
-        let is_certain =
-            !self.own.status.in_recovery || files.is_some_and(|files| files.are_ignored);
-        lacks.extend(
-            problem
-                .filter(|_| is_certain)
-                .map(InspectionFinding::critical),
-        );
+        let problem = self.own.files.as_ref().and_then(ConfigFiles::problem);
+        lacks.extend(problem.map(InspectionFinding::critical));
         if !details.admits_standbys {
             lacks.push(InspectionFinding::critical(format!(
                 "no standby could follow this server. Add `host replication {user} NETWORK scram-sha-256` to \
@@ -189,18 +180,10 @@ impl Inspected {
             let statements = vec!["ALTER SYSTEM SET wal_log_hints = on;".to_owned()];
             advice.push(InspectionFinding::warning(what).repaired_by(statements));
         }
-        let device = |path: &std::path::Path| path.metadata().ok().map(|found| found.dev());
-        let devices = device(&server.datadir).zip(device(&server.datadir.join("..")));
-        if self.details.has_tablespaces || devices.is_some_and(|(own, above)| own != above) {
+        if self.own.status.skips_full_pages {
             advice.push(InspectionFinding::warning(
-                "the agent cannot replace this server's data with a copy, because it has tablespaces or its data \
-                 directory is a mount point. If a rewind fails, restore it yourself as docs/reference/postgres.md describes",
-            ));
-        }
-        if server.datadir.join("pg_wal").is_symlink() {
-            advice.push(InspectionFinding::warning(
-                "pg_wal is a link, but a copy of all data will have the WAL inside the data directory. Move it again \
-                 after such a copy",
+                "full_page_writes is off, so pg_rewind cannot work while this server is primary. After a crash, the \
+                 former primary then needs a copy of all data",
             ));
         }
         let idle = self.own.status.slots.iter().filter(|slot| {

@@ -1,10 +1,12 @@
 //! What the commands of an operator do with PostgreSQL while no agent needs to run.
 
+pub(crate) mod backups;
 mod inspect;
 mod protect;
 mod release;
 
 use std::path::Path;
+use std::sync::Arc;
 
 use tenure_agent::driver::health::ProbeWriter as _;
 use tenure_agent::driver::helper::HelperConfig;
@@ -18,7 +20,11 @@ use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::values::{Endpoint, Epoch, Position};
 
 use crate::connection::{Connector, Depth, Session};
+use crate::data_files;
 use crate::facts::Layout;
+use crate::facts::files::why_not_copied;
+use crate::facts::left_behind::phrase;
+use crate::facts::snapshot::Slot;
 use crate::host::find_postmaster;
 use crate::run::probe::MessageWriter;
 use crate::settings::Settings;
@@ -26,7 +32,7 @@ use inspect::Inspected;
 use release::Release;
 
 struct Tools {
-    settings: Settings,
+    settings: Arc<Settings>,
     connector: Connector,
     protected: protect::Done,
 }
@@ -35,7 +41,7 @@ pub(crate) fn make(
     instance: InstanceAt,
     table: toml::Table,
 ) -> Result<Box<dyn OperatorTools>, SettingsError> {
-    let settings = Settings::parse(instance, table)?;
+    let settings = Arc::new(Settings::parse(instance, table)?);
     let connector = Connector::new(&settings);
     Ok(Box::new(Tools {
         settings,
@@ -63,6 +69,37 @@ impl Tools {
                  wait while other commits do, unless you list it in asynchronous_subscriptions"
             ))
         }));
+        Ok(())
+    }
+
+    /// Adds what a move or a copy could not take along. The running agent reports the same.
+    async fn add_files(
+        &self,
+        found: &Inspected,
+        inspection: &mut Inspection,
+    ) -> Result<(), ConnectionError> {
+        let connection = data_files::open_patient(&self.connector).await?;
+        let files = data_files::look(&self.connector, &connection).await?;
+        let unreadable = files.unreadable.as_deref().map(why_not_copied);
+        inspection
+            .lacks
+            .extend(unreadable.map(InspectionFinding::warning));
+        let status = &found.own.status;
+        // After the adoption the health names these, unless the service's policy accepts them.
+        if !status.in_recovery && !status.starts_fenced {
+            let is_lost = |slot: &&Slot| slot.is_logical && !slot.fails_over && !slot.is_temporary;
+            let slots = status
+                .slots
+                .iter()
+                .filter(is_lost)
+                .map(|slot| slot.name.clone());
+            let lost = files.unlogged.into_iter().chain(phrase("slot", slots));
+            inspection.lacks.extend(lost.map(|what| {
+                InspectionFinding::warning(format!(
+                    "every change of primary loses {what}, so a switchover needs `--discard`"
+                ))
+            }));
+        }
         Ok(())
     }
 
@@ -118,7 +155,8 @@ impl OperatorTools for Tools {
             let mut inspection = found.inspection();
             if other.is_none() {
                 inspection.lacks.extend(found.advice(&self.settings));
-                if let Err(why) = self.add_safeguards(&mut inspection).await {
+                let added = self.add_safeguards(&mut inspection).await;
+                if let Err(why) = added.and(self.add_files(&found, &mut inspection).await) {
                     inspection.lacks.push(inspect::unread(&self.settings, &why));
                 }
                 inspection.add_profile(self).await;
@@ -134,8 +172,9 @@ impl OperatorTools for Tools {
         Box::pin(async move {
             let found = self.read(other).await?;
             let mut profile = found.profile(&self.settings);
-            if other.is_none() {
-                profile.lacks = found.lacks(&self.settings);
+            match other {
+                None => profile.lacks = found.lacks(&self.settings),
+                Some(other) => crate::admission::check(&self.connector.to(other)).await?,
             }
             Ok(profile)
         })
@@ -161,13 +200,19 @@ impl OperatorTools for Tools {
         access: &'a WriteAccess,
     ) -> DriverFuture<'a, Result<Protection, ConnectionError>> {
         Box::pin(async move {
+            let mut connection = self.connector.open(Session::Other).await?;
             let round = protect::Round {
                 settings: &self.settings,
-                connection: &self.connector.open(Session::Other).await?,
+                connection: &connection,
                 done: &self.protected,
                 access,
             };
-            Ok(round.run(stage).await?)
+            let mut protection = round.run(stage).await?;
+            if stage.is_finalized && stage.is_managed {
+                let lacks = backups::keep_clean(&self.settings, &mut connection, access).await?;
+                protection.lacks.extend(lacks);
+            }
+            Ok(protection)
         })
     }
 

@@ -117,6 +117,7 @@ impl<'a> Release<'a> {
             wanted.insert(Setting::SynchronousStandbyNames, String::new());
         }
         wanted.retain(|setting, _| !kept.contains(setting));
+        super::backups::release(&self.connection, access).await?;
         self.restore(&kept, wanted, access).await?;
         let slots = status.slots.iter().filter(|slot| slot.is_of_agent());
         let mut statements = Vec::from_iter(slots.map(|slot| sql::drop_slot(&slot.name)));

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::former_primary::Deposal;
+use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::process::KillOrder;
 use tenure_agent::driver::rejoin::{prune_saved, saved_name};
 use tenure_agent::driver::settings::OnDiverged;
@@ -62,6 +63,27 @@ impl Redis {
             self.close_link_at_primary(facts, access).await?;
         }
         Ok(Change::default())
+    }
+
+    /// Begins a restart. The setting `start`, or the unit's `Restart=`, does the rest.
+    pub(crate) async fn shut_down(&mut self, access: &WriteAccess) -> Result<(), StoreError> {
+        let has_systemd = std::path::Path::new("/run/systemd/system").exists();
+        if self.settings.process.start.is_none() && !has_systemd {
+            let why = "nothing would start Redis again. Set `start` in the agent's settings";
+            return Err(StoreError::Blocked(why.to_owned()));
+        }
+        let failed = |why: ConnectionError| why.about(&self.settings.endpoint, "SHUTDOWN");
+        let mut connection = self.connections.connector.open().await.map_err(failed)?;
+        let command = commands::shut_down();
+        // Only a refusal has a reply.
+        let Ok(replies) = connection.execute(&command, SAVE_TIMEOUT, access).await else {
+            return Ok(());
+        };
+        replies.all_done().map_err(|why| {
+            StoreError::Blocked(format!(
+                "Redis refuses SHUTDOWN ({why}). Check its log, and that the agent's account has +shutdown"
+            ))
+        })
     }
 
     /// Sends the step's commands, or begins its task.

@@ -1,5 +1,6 @@
 //! One instance as its agent knows it: the goal, the latest report, and the right to take writes.
 
+mod absence;
 mod parts;
 mod request;
 
@@ -146,6 +147,7 @@ impl Instance {
             self.lease.idle_since = next;
         }
         self.lease.until = Moment(0);
+        self.lease.asks_until = Moment(0);
         self.lease.pledges.end();
         self.work.promotion_fails_since = None;
     }
@@ -231,7 +233,7 @@ impl Instance {
     /// When the agent must look at the instance again, even if nothing happens.
     pub(super) fn due(&self) -> Option<Moment> {
         let writes_in = self.writes_in.filter(|_| !self.is_fencing());
-        let ends = writes_in.map(|_| self.may_write_until().max(self.work.no_fence_before));
+        let ends = writes_in.map(|_| self.may_write_until().max(self.no_fence_before()));
         let waits = [self.work.not_before, self.lease.adopted_until].into_iter();
         let waits = waits.filter(|until| *until > Moment(0));
         ends.into_iter().chain(waits).min()

@@ -6,8 +6,8 @@ use crate::failover::agent::{KnownData, PersistentService};
 use crate::failover::store::{
     Attachable, Observation, Promotion, Proven, ProvenPrimary, StoreReport, WritePause,
 };
-use crate::failover::{RebuildAnswer, Surveyed};
-use crate::records::Returned;
+use crate::failover::{OrderAnswer, Surveyed};
+use crate::records::{Returned, StopReason};
 use crate::values::{DataId, Endpoint, Epoch, Incarnation, Member, Moment, NodeId};
 use std::collections::BTreeMap;
 
@@ -46,6 +46,8 @@ pub(in crate::failover::agent) struct Seen {
     pub run: u64,
     /// Whether the process has restarted since it was last promoted.
     pub has_restarted: bool,
+    /// Why this agent may have ended the process since it was last promoted.
+    pub stopped_for: Option<StopReason>,
     pub data: Option<KnownData>,
     /// The node's present incarnation.
     pub incarnation: Incarnation,
@@ -59,6 +61,7 @@ impl Seen {
             partly_fenced_at: None,
             run: kept.run,
             has_restarted: kept.has_restarted,
+            stopped_for: None,
             data: kept.data,
             incarnation,
         }
@@ -82,6 +85,8 @@ pub(in crate::failover::agent) struct Lease {
     /// Until when the first primary of a service may take writes before its promotion. It took
     /// writes already before a leader knew of it.
     pub adopted_until: Moment,
+    /// Until when an agent that was absent waits for a grant before it fences.
+    pub asks_until: Moment,
     /// The members that could replace this primary, with the addresses of their agents for pledge
     /// requests. None if the members are unknown, or if one of them cannot be asked.
     pub pledgers: Option<BTreeMap<NodeId, Endpoint>>,
@@ -108,7 +113,7 @@ pub(in crate::failover::agent) struct Answers {
     pub surveyed: Option<Surveyed>,
     pub sees_primary: Option<bool>,
     pub reaches: Option<Endpoint>,
-    pub rebuild: Option<RebuildAnswer>,
+    pub operator_order: Option<OrderAnswer>,
     pub returned: Option<Returned>,
 }
 

@@ -9,8 +9,8 @@ use crate::failover::store::{
     Aspect, Conclusion, FenceKind, Goal, Observed, PrimaryGoal, Proof, Proven, RequestError,
     StoreRequest,
 };
-use crate::failover::{DesiredRole, Directive, Presence, RebuildAnswer, Surveyed};
-use crate::records::{Health, Returned};
+use crate::failover::{DesiredRole, Directive, OperatorOrder, OrderAnswer, Presence, Surveyed};
+use crate::records::{Health, Returned, StopReason};
 use crate::values::{Endpoint, Epoch, Millis, Moment, Note};
 
 /// The pause after a request that has failed.
@@ -42,7 +42,7 @@ enum Question {
     Survey { id: u64 },
     SeesPrimary,
     ReachesSuccessor,
-    Rebuild { order: u64 },
+    Order { number: u64 },
 }
 
 /// What a directive wants of the instance. None for a peer.
@@ -90,7 +90,7 @@ impl Instance {
             } else {
                 FenceKind::Full
             };
-            let due = !self.is_fencing() && now >= self.work.no_fence_before;
+            let due = !self.is_fencing() && now >= self.no_fence_before();
             return due.then_some(StoreRequest::Fence(kind));
         }
         if self.is_occupied() || now < self.work.not_before {
@@ -131,8 +131,11 @@ impl Instance {
         if self.report.seen.presence != Presence::Running {
             return None;
         }
-        if directive.rebuild.is_some() && self.answers.rebuild.is_none() {
-            return Some(StoreRequest::Rebuild(directive.epoch));
+        if let (Some(order), None) = (directive.operator_order, &self.answers.operator_order) {
+            return Some(match order {
+                OperatorOrder::Rebuild(_) => StoreRequest::Rebuild(directive.epoch),
+                OperatorOrder::Restart(_) => StoreRequest::Restart,
+            });
         }
         let successor = directive.successor.as_ref()?;
         if now.since(self.work.successor_probed_at) >= PROBE_UNLINKED_EVERY {
@@ -275,7 +278,7 @@ impl Instance {
                     );
                     self.writes_in = Some(goal.epoch);
                     self.wrote_in = Some(goal.epoch);
-                    self.seen.has_restarted = false;
+                    (self.seen.has_restarted, self.seen.stopped_for) = (false, None);
                 }
                 (Goal::Primary(_), Aspect::Pause | Aspect::Members) => {}
                 (Goal::Replica { .. }, Aspect::Role) => self.work.followed_at = now,
@@ -291,12 +294,20 @@ impl Instance {
                 question = Some(Question::ReachesSuccessor);
             }
             StoreRequest::Probe(_) => question = Some(Question::SeesPrimary),
-            StoreRequest::Rebuild(_) => {
-                question = directive
-                    .and_then(|directive| directive.rebuild)
-                    .map(|order| Question::Rebuild { order });
+            StoreRequest::Rebuild(_) | StoreRequest::Restart => {
+                let order = directive.and_then(|directive| directive.operator_order);
+                question = order.map(|order| Question::Order {
+                    number: order.number(),
+                });
             }
-            StoreRequest::Fence(_) => {}
+            StoreRequest::Fence(_) => {
+                if self.writes_in.is_some()
+                    && self.is_wanted_primary()
+                    && self.report.seen.facts.is_database
+                {
+                    self.seen.stopped_for.get_or_insert(StopReason::Lease);
+                }
+            }
         }
         let replaced = self.work.running.take().map(|running| running.request);
         self.work.running = Some(Running {
@@ -357,9 +368,9 @@ impl Instance {
                 self.work.successor_probed_at = now;
                 self.answers.reaches = (answers == Some(true)).then(|| at.clone());
             }
-            (Some(Question::Rebuild { order }), _) => {
+            (Some(Question::Order { number: order }), _) => {
                 let refusal = outcome.err().cloned();
-                self.answers.rebuild = Some(RebuildAnswer { order, refusal });
+                self.answers.operator_order = Some(OrderAnswer { order, refusal });
             }
             (Some(Question::Survey { .. } | Question::ReachesSuccessor) | None, _) => {}
         }
@@ -369,6 +380,9 @@ impl Instance {
         match running.request {
             StoreRequest::Fence(_) => self.let_go(next),
             StoreRequest::Probe(_) | StoreRequest::Rebuild(_) => {}
+            StoreRequest::Restart => {
+                self.seen.stopped_for = self.writes_in.map(|_| StopReason::Restart);
+            }
             StoreRequest::Reach { goal, .. } => {
                 if let (Goal::Replica { epoch, .. }, Some((rejoin, tail))) = (&goal, proof.rejoin) {
                     self.answers.returned = Some(Returned {

@@ -139,7 +139,15 @@ fn exited(view: &View<'_>, known: &MemberState, status: &InstanceStatus) -> Opti
         }
         Presence::Running | Presence::Unknown => return None,
     };
-    let evidence = programs_word(view, &view.ctx.name_of(known.member.node)).unwrap_or(evidence);
+    let node = view.ctx.name_of(known.member.node);
+    let stopped = status
+        .report
+        .facts
+        .stopped_for
+        .filter(|_| view.ctx.state.has_level(2));
+    let evidence = programs_word(view, &node)
+        .or(stopped.map(|why| Evidence::Stopped { node, why }))
+        .unwrap_or(evidence);
     let elected_at = view.cluster.lease.since;
     Some(Assessment::Failed(Failed {
         cause: Cause::Exited,

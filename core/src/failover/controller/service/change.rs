@@ -2,12 +2,12 @@
 //! it.
 
 use super::proposal::OpenProposal;
-use super::{RETRY_AFTER, View};
+use super::{RETRY_AFTER, View, left_behind};
 use crate::failover::controller::Moved;
 use crate::failover::controller::effects::{Effects, Proposal};
 use crate::records::{
     Account, Cause, Completeness, Considered, DataBound, DataBounds, DataIdentity, Evidence,
-    FenceProof, Ground, Membership, Phase, ProgramLease, Receipt, Timeline,
+    FenceProof, Ground, LeftBehind, Membership, Phase, ProgramLease, Receipt, Timeline,
 };
 use crate::state::Command;
 use crate::values::count;
@@ -25,6 +25,9 @@ pub(crate) struct Change {
     /// pause of its writes.
     pub base: Moment,
     timeline: Timeline,
+    /// What the old primary has listed just before the fence of a switchover. The log may not have
+    /// that yet.
+    pub left_behind: LeftBehind,
     /// Set for as long as the log may still commit the promotion.
     pub proposed: Option<ProposedPromotion>,
 }
@@ -63,6 +66,7 @@ impl Change {
             request,
             base,
             timeline: Timeline::new(),
+            left_behind: LeftBehind::new(),
             proposed: None,
         }
     }
@@ -82,6 +86,8 @@ impl Change {
             "P4: the log has not decided the previous promotion"
         );
         let members = self.members(view, &promotion);
+        let mut evidence = promotion.evidence;
+        evidence.extend(self.losses(view, promotion.to.node));
         let reason = self.request.as_ref().map(|request| request.reason.clone());
         let command = Command::Promote {
             service: view.name.clone(),
@@ -93,7 +99,7 @@ impl Change {
                 cause: self.cause,
                 fence: as_witnessed(view, promotion.fence),
                 completeness: promotion.completeness,
-                evidence: promotion.evidence,
+                evidence,
                 considered: promotion.considered,
                 old_primary: promotion.old_primary,
                 timeline: self.timeline.clone(),
@@ -107,6 +113,18 @@ impl Change {
                 epoch: view.ctx.state.epoch_after(view.assignment),
             },
         });
+    }
+
+    fn losses(&self, view: &View<'_>, to: NodeId) -> Vec<Evidence> {
+        if !view.ctx.state.has_level(2) {
+            return Vec::new();
+        }
+        let mut lost = left_behind::of_move(view, to);
+        if to != self.primary.node {
+            lost.extend(self.left_behind.clone());
+        }
+        let as_evidence = |(kind, what)| Evidence::LeftBehind { kind, what };
+        lost.into_iter().map(as_evidence).collect()
     }
 
     /// The members under the new primary, each with the data that it reports now.

@@ -4,7 +4,7 @@ use super::{ServiceState, Stage, View, replicas, restraint, start};
 use crate::failover::controller::times::QUIESCE_SPARE;
 use crate::failover::decision::SwitchoverStep;
 use crate::failover::store::{Acks, ReplicaKind};
-use crate::failover::{DesiredRole, Directive, Pledger, Presence};
+use crate::failover::{DesiredRole, Directive, OperatorOrder, Pledger, Presence};
 use crate::records::{Cause, InstanceRole};
 use crate::values::{Epoch, Member, NodeId, ServiceName};
 use std::collections::BTreeMap;
@@ -71,10 +71,16 @@ impl ServiceState {
         Directive {
             quiesce,
             lease,
+            operator_order: self.order_for(view, member),
             survey: self.members.survey_id().filter(|_| quiesce.is_none()),
             wanted: as_primary(view, self.members.acks(view), self.members.detached),
             ..standby
         }
+    }
+
+    fn order_for(&self, view: &View<'_>, member: Member) -> Option<OperatorOrder> {
+        let mut orders = self.orders.iter();
+        orders.find_map(|order| order.order_for(view, member.node))
     }
 
     fn for_other(&self, view: &View<'_>, member: Member, standby: Directive) -> Directive {
@@ -86,10 +92,9 @@ impl ServiceState {
             Stage::Switchover(switchover) if switchover.to == member => switchover.survey_id(),
             Stage::Steady | Stage::RollCall(_) | Stage::Failover(_) | Stage::Switchover(_) => None,
         };
-        let mut rebuilds = self.rebuilds.iter();
         let standby = Directive {
             successor: self.cut_off.successor(view),
-            rebuild: rebuilds.find_map(|rebuild| rebuild.order_for(view, member.node)),
+            operator_order: self.order_for(view, member),
             ..standby
         };
         match as_replica(view, member.node, self.members.acks(view)) {
@@ -201,7 +206,7 @@ impl Directive {
             probe: false,
             lags: false,
             successor: None,
-            rebuild: None,
+            operator_order: None,
             orders: vec![],
         }
     }

@@ -32,10 +32,11 @@ pub(crate) mod first;
 mod flapping;
 mod lag;
 pub(crate) mod leases;
+pub(crate) mod left_behind;
 mod membership;
 pub(crate) mod observed;
+mod order;
 mod proposal;
-mod rebuild;
 pub(crate) mod replicas;
 pub(crate) mod restraint;
 pub(crate) mod roll_call;
@@ -60,8 +61,8 @@ use cut_off::CutOff;
 use failover::Failover;
 use membership::Members;
 use observed::Observed;
+use order::OpenOrder;
 use proposal::Fate;
-use rebuild::Rebuild;
 use roll_call::RollCall;
 use std::collections::BTreeMap;
 use switchover::Switchover;
@@ -76,8 +77,8 @@ pub(crate) struct ServiceState {
     pub cut_off: CutOff,
     /// Which instances are about to join or leave the in-sync set.
     members: Members,
-    /// The orders to rebuild a replica that its agent has not answered yet.
-    rebuilds: Vec<Rebuild>,
+    /// The orders of operators that an instance's agent has not answered yet.
+    orders: Vec<OpenOrder>,
     /// The latest decision not to act, and when the leader made it.
     pub blocked: Option<(Blocker, Moment)>,
     /// When the leader last cancelled a switchover. This is separate from `blocked`, which a later
@@ -127,7 +128,7 @@ impl ServiceState {
         if !self.is_changing() {
             self.members.name_primary(view, effects);
         }
-        self.answer_rebuilds(view, effects);
+        self.answer_orders(view, effects);
         self.observed.lags.measure(view);
         self.observed.note_writes(view);
         self.observed.note_primarys_word(view);
@@ -144,13 +145,13 @@ impl ServiceState {
         changed.map(|known| known.member.node).collect()
     }
 
-    fn answer_rebuilds(&mut self, view: &View<'_>, effects: &mut Effects) {
-        self.rebuilds.retain(|rebuild| {
-            let Some(outcome) = rebuild.outcome(view) else {
+    fn answer_orders(&mut self, view: &View<'_>, effects: &mut Effects) {
+        self.orders.retain(|order| {
+            let Some(outcome) = order.outcome(view) else {
                 return true;
             };
-            self.members.readmit(rebuild.replica);
-            effects.answer(rebuild.ask, outcome);
+            self.members.readmit(order.node);
+            effects.answer(order.ask, outcome);
             false
         });
     }
@@ -275,9 +276,9 @@ impl ServiceState {
             Assessment::Failed(_) | Assessment::Watching(_) => {}
             Assessment::AgentGrace(blocker) => self.blocked = Some((blocker, view.now)),
             Assessment::Fine => {
-                let leaving = self.rebuilds.iter().filter(|rebuild| rebuild.must_leave);
+                let leaving = self.orders.iter().filter(|order| order.must_leave);
                 let readers = replicas::leaving_readers(view, self.members.detached);
-                let leaving = Vec::from_iter(leaving.map(|rebuild| rebuild.replica).chain(readers));
+                let leaving = Vec::from_iter(leaving.map(|order| order.node).chain(readers));
                 self.members.step(view, &leaving, effects);
                 if may_retry && !self.would_pause_in_vain(view) {
                     self.blocked = None;
@@ -356,13 +357,21 @@ impl ServiceState {
             let service = view.name.clone();
             return Err(Blocker::Busy { service, activity });
         }
-        if let OperatorRequest::Rebuild { from, replica, .. } = request {
-            restraint::log_is_current(view)?;
-            self.rebuilds
-                .push(Rebuild::begin(view, ask, from, replica, effects)?);
-            return Ok(());
-        }
-        self.stage = start::on_request(view, &self.observed, ask, request, effects)?;
+        let order = match request {
+            OperatorRequest::Rebuild { from, replica, .. } => {
+                OpenOrder::rebuild(view, ask, from, replica, effects)?
+            }
+            OperatorRequest::Restart { node, discard, .. } => {
+                OpenOrder::restart(view, ask, node, discard, effects)?
+            }
+            OperatorRequest::Switchover { .. }
+            | OperatorRequest::Failover { .. }
+            | OperatorRequest::Reseed { .. } => {
+                self.stage = start::on_request(view, &self.observed, ask, request, effects)?;
+                return Ok(());
+            }
+        };
+        self.orders.push(order);
         Ok(())
     }
 
@@ -443,9 +452,9 @@ impl ServiceState {
 
     /// The numbers of the operators' requests that wait for an answer.
     pub fn open_requests(&self) -> impl Iterator<Item = u64> {
-        self.rebuilds
+        self.orders
             .iter()
-            .map(|rebuild| rebuild.ask)
+            .map(|order| order.ask)
             .chain(self.open_request())
     }
 

@@ -8,13 +8,13 @@ use super::failed::Failed;
 use super::failover::Failover;
 use super::observed::Observed;
 use super::switchover::Switchover;
-use super::{Stage, View, assessment, first, flapping, restraint};
+use super::{Stage, View, assessment, first, flapping, left_behind, restraint};
 use crate::failover::controller::OperatorRequest;
 use crate::failover::controller::effects::Effects;
 use crate::failover::controller::times::SWITCHOVER_TRIED;
 use crate::failover::decision::{Blocker, Notice, ProofGap};
 use crate::failover::planner::failover::choose;
-use crate::records::{Cause, Evidence, NodeRef, Permission};
+use crate::records::{Cause, Discard, Evidence, NodeRef, Permission};
 use crate::values::{Moment, NodeId};
 
 /// Replaces a primary that has failed. `aborted_at` is the time of the latest cancelled switchover.
@@ -139,7 +139,16 @@ pub(crate) fn can_hand_over(view: &View<'_>) -> bool {
     must_hand_over(view)
         && restraint::not_leaving(view).is_ok()
         && restraint::log_is_current(view).is_ok()
-        && candidates::for_switchover(view, None, Initiator::Operator).is_ok()
+        && candidates::for_switchover(view, None, Initiator::Operator).is_ok_and(|to| {
+            !can_ask(view) || left_behind::check(view, to.node, Discard::default()).is_ok()
+        })
+}
+
+/// Whether a hand-over can wait for an operator's consent. A shutdown cannot, and a machine with
+/// the lock for patching has asked before it took that.
+fn can_ask(view: &View<'_>) -> bool {
+    let holder = view.ctx.state.patch_lock_holder().map(|holder| holder.id);
+    holder != view.primary_node() && view.primary().is_some_and(|known| !known.beat.leaving)
 }
 
 /// Moves the primary away from a node that must hand its role over.
@@ -153,7 +162,12 @@ fn if_draining(view: &View<'_>, effects: &mut Effects) -> Result<Stage, Blocker>
     if must_hand_over(view) {
         restraint::not_leaving(view)?;
         restraint::log_is_current(view)?;
-        return Switchover::begin(view, None, Cause::Drain, None, effects).map(Stage::Switchover);
+        let switchover = Switchover::begin(view, None, Cause::Drain, None, effects)?;
+        return match can_ask(view) {
+            true => switchover.losing_only(view, Discard::default()),
+            false => Ok(switchover),
+        }
+        .map(Stage::Switchover);
     }
     Ok(Stage::Steady)
 }
@@ -177,9 +191,15 @@ pub(super) fn on_request(
         restraint::not_leaving(view)?;
     }
     match request {
-        OperatorRequest::Switchover { to, reason, .. } => {
+        OperatorRequest::Switchover {
+            to,
+            discard,
+            reason,
+            ..
+        } => {
             let (to, request) = (resolve(view, to)?, Some(OpenRequest { ask, reason }));
-            Switchover::begin(view, to, Cause::Switchover, request, effects).map(Stage::Switchover)
+            let switchover = Switchover::begin(view, to, Cause::Switchover, request, effects)?;
+            switchover.losing_only(view, discard).map(Stage::Switchover)
         }
         OperatorRequest::Failover {
             to,
@@ -214,7 +234,9 @@ pub(super) fn on_request(
             };
             fail_over(view, observed, order, effects)
         }
-        OperatorRequest::Rebuild { .. } => unreachable!("a rebuild changes no primary"),
+        OperatorRequest::Rebuild { .. } | OperatorRequest::Restart { .. } => {
+            unreachable!("an order to one instance changes no primary")
+        }
     }
 }
 

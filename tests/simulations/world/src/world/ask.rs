@@ -198,6 +198,7 @@ impl World {
     pub fn switchover(&mut self, to: Option<u64>) -> u64 {
         self.request(OperatorRequest::Switchover {
             service: service(),
+            discard: Default::default(),
             to: to.map(|node| NodeRef::Id(NodeId(node))),
             reason: Note::default(),
         })

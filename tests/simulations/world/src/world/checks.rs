@@ -9,6 +9,9 @@ use tenure_core::values::{Epoch, Millis, Moment, Position};
 /// The pause before an agent repeats a fence that has failed.
 const FENCE_AGAIN: Millis = Millis(50);
 
+/// An agent that runs this much later than it was due has been absent.
+pub(super) const ABSENT_AFTER: Millis = Millis(200);
+
 /// The latest fence of a store.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Fence {
@@ -44,6 +47,8 @@ pub struct Checks {
     pub believed: BTreeMap<usize, (u64, Epoch)>,
     /// By node and service.
     pub fences: BTreeMap<(u64, usize), Fence>,
+    /// When each node's agent last started or came back from an absence, by the node's clock.
+    pub(super) returns: BTreeMap<u64, Moment>,
     /// How many leases began.
     pub primary_epochs: u64,
     /// How many leaders were elected. The term does not show that, because a restore makes it jump.
@@ -158,13 +163,19 @@ impl World {
         }
     }
 
-    /// Promise 2, checked after each input to an agent: nothing but a failed fence delays a fence.
+    /// Promise 2, checked after each input to an agent: nothing but a failed fence delays a fence,
+    /// except that an agent may wait for a grant during the first lease after its own absence.
     pub(super) fn check_fences(&mut self, node: u64) {
         let now = self.clock(node);
         for service in 0..self.services.len() {
             let agent = self.node(node).agent.as_ref();
             let standing = agent.map(|agent| agent.standing(&self.services[service], now));
             if !matches!(standing, Some(WriteRight::Expired | WriteRight::Deposed)) {
+                continue;
+            }
+            let returned = self.checks.returns.get(&node);
+            let may_ask = returned.is_some_and(|at| now < at.after(self.longest_lease));
+            if may_ask && standing == Some(WriteRight::Expired) {
                 continue;
             }
             match self.checks.fences.get(&(node, service)) {

@@ -346,6 +346,7 @@ impl<M: Model> AnyDriver for Driver<M> {
                 sees_primary: Some(world.sees(at, primary)),
                 ..Proof::at(Position::Unknown)
             }),
+            StoreRequest::Restart => Err(Failure::Failed(refused("no model restarts on order"))),
             StoreRequest::Rebuild(epoch) => match self.model.rebuild(world, at, *epoch) {
                 Ok(()) => Ok(Proof::at(Position::Unknown)),
                 Err(error) => Err(Failure::Failed(error)),

@@ -126,6 +126,7 @@ impl World {
             lease: self.longest_lease,
         };
         let agent = Agent::new(start, self.clock(node));
+        self.checks.returns.insert(node, self.clock(node));
         let reporters = self
             .services
             .iter()
@@ -252,10 +253,12 @@ impl World {
             return node.inbox.push(input);
         }
         node.leaving |= matches!(input, AgentInput::Leave);
+        let was_absent = now.since(agent.next_tick()) >= super::checks::ABSENT_AFTER;
         let mut out = Vec::new();
         agent.handle(now, input, &mut out);
         let wake = agent.next_tick();
         let session = node.session;
+        self.checks.returns.extend(was_absent.then_some((id, now)));
         for output in out {
             self.carry_out(id, output);
         }

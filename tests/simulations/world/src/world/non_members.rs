@@ -233,7 +233,7 @@ impl World {
             writes: tenure_core::failover::Writes::Unknown,
             sees_primary: None,
             reaches: None,
-            rebuild: None,
+            operator_order: None,
             surveyed: None,
             returned: None,
             storage_node: None,

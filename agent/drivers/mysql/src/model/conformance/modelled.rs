@@ -109,7 +109,7 @@ impl Deployment for Modelled {
                         .fence(&mut self.world, at, *kind, Answer::Arrives),
                 )
             }
-            StoreRequest::Probe(_) | StoreRequest::Rebuild(_) => {
+            StoreRequest::Probe(_) | StoreRequest::Rebuild(_) | StoreRequest::Restart => {
                 unreachable!("the script has no such request")
             }
         };

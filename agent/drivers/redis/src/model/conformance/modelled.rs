@@ -97,7 +97,7 @@ impl Modelled {
                 self.model.concluded(&mut self.world, at, request, Ok(None));
                 Some(Proof::at(position))
             }
-            StoreRequest::Probe(_) | StoreRequest::Rebuild(_) => {
+            StoreRequest::Probe(_) | StoreRequest::Rebuild(_) | StoreRequest::Restart => {
                 unreachable!("the script has no such request")
             }
         }

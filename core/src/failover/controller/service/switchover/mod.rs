@@ -24,13 +24,14 @@ use super::{
     candidates::{self, Initiator},
     change::{Change, OpenRequest, Promotion},
     failover::Failover,
+    left_behind,
 };
 use crate::failover::controller::TICK;
 use crate::failover::controller::effects::{Effects, Proposal};
 use crate::failover::controller::times::{APPROACH_WITHIN, SURVEY_AGAIN_AFTER};
 use crate::failover::decision::{Blocker, SwitchoverStep};
 use crate::failover::{InstanceStatus, Presence, PrimaryState};
-use crate::records::{Cause, Completeness, Considered, Evidence, FenceProof, Phase};
+use crate::records::{Cause, Completeness, Considered, Discard, Evidence, FenceProof, Phase};
 use crate::state::{Command, Outcome};
 use crate::values::{Member, Millis, Moment, NodeId, Position};
 
@@ -46,6 +47,8 @@ pub(crate) struct Switchover {
     until: Moment,
     /// When the leader last proposed the entry of [`LogCheck`].
     log_asked_at: Option<Moment>,
+    /// What the operator has agreed to lose. None if the switchover goes ahead in any case.
+    discard: Option<Discard>,
 }
 
 /// What must reach the candidate.
@@ -159,12 +162,28 @@ impl Switchover {
             since: view.now,
             until: view.now.after(budget),
             log_asked_at: None,
+            discard: None,
+        })
+    }
+
+    /// Makes the switchover end before its fence if it would lose more than this.
+    pub fn losing_only(mut self, view: &View<'_>, discard: Discard) -> Result<Self, Blocker> {
+        self.discard = Some(discard);
+        self.check_losses(view).map(|()| self)
+    }
+
+    /// A driver renews its list before it reports the pause, so the last check is of the newest.
+    fn check_losses(&self, view: &View<'_>) -> Result<(), Blocker> {
+        let discard = self.discard.filter(|_| !self.has_fence_begun());
+        discard.map_or(Ok(()), |discard| {
+            left_behind::check(view, self.to.node, discard)
         })
     }
 
     /// Takes every step that is possible now. A blocker cancels the switchover.
     pub fn advance(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<(), Blocker> {
         self.check(view)?;
+        self.check_losses(view)?;
         if matches!(&self.step, Step::Approach(goal) if goal.is_reached(view, self.to.node)) {
             self.end_approach_if_near(view, effects);
         }
@@ -190,6 +209,7 @@ impl Switchover {
             return;
         }
         if matches!(&self.step, Step::CatchUp(goal) if goal.is_reached(view, to)) {
+            self.change.left_behind = left_behind::of_move(view, to);
             (self.step, self.since) = (Step::Fence, now);
         }
         if let (Step::Fence, Some((PrimaryState::Idle(_), at))) = (&self.step, self.reply(view)) {
