@@ -147,7 +147,7 @@ fn damaged_identities_are_refused_and_left_alone() {
         refused(
             &alone,
             &directory,
-            &["identity is damaged at byte", "the checksum is"],
+            &["identity is damaged at byte", "its checksum is"],
         )
         .await;
 
@@ -162,7 +162,7 @@ fn damaged_identities_are_refused_and_left_alone() {
             &directory,
             &[
                 "identity is damaged at byte 5",
-                "the file ends after 5 bytes",
+                "it is truncated to 5 of the",
             ],
         )
         .await;
