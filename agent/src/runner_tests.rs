@@ -9,6 +9,7 @@ use std::time::Duration;
 use rig::{Rig, Setup, member, primary, replica};
 use store::service;
 use tenure_client::pledge::{self, PledgeSender};
+use tenure_core::failover::PledgeAnswer;
 use tenure_core::failover::agent::{PersistentService, PersistentState};
 use tenure_core::failover::store::{Goal, Observed, StoreRequest};
 use tenure_core::failover::{PledgeRequest, Presence, PrimaryState};
@@ -158,14 +159,14 @@ fn another_agent_is_answered() {
             lasting: Millis(500),
         };
         assert!(
-            !asker.ask(&there, &request(2), BOUND).await,
+            !asker.ask(&there, &request(2), BOUND).await.is_given(),
             "the agent does not know the service's epoch"
         );
         let mut directive = replica(Epoch(2), NodeId(9));
         directive.leaseholder = Some(member(9));
         rig.grant(LEASE, directive);
         rig.receives(follows).await;
-        assert!(asker.ask(&there, &request(2), BOUND).await);
+        assert!(asker.ask(&there, &request(2), BOUND).await.is_given());
         let kept = rig.kept().unwrap();
         assert!(
             kept.pledged_until > clock::now(),
@@ -190,7 +191,7 @@ fn a_primary_asks_for_pledges_when_no_grant_arrives() {
         let pledging = tokio::spawn(async move {
             while let Some(question) = questions.next().await {
                 assert_eq!(question.request.leaseholder, member(1));
-                question.answer(true);
+                question.answer(PledgeAnswer::Given(None));
             }
         });
         // Wait until long after the lease has expired.
@@ -242,7 +243,7 @@ fn a_full_disk_prevents_pledges_but_not_fences() {
             lasting: Millis(500),
         };
         let asker = PledgeSender::new();
-        assert!(!asker.ask(&there, &request, BOUND).await);
+        assert!(!asker.ask(&there, &request, BOUND).await.is_given());
 
         assert!(!rig.requests().iter().any(follows), "{:?}", rig.requests());
         assert!(rig.error().is_some_and(|why| why.contains("full")));

@@ -10,7 +10,7 @@ use tenure_client::runner::SharedState;
 use tenure_core::failover::vouching::{DataEvidence, Discrepancy};
 use tenure_core::values::{Endpoint, ServiceName};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::driver::OperatorTools;
 use crate::driver::net::{ConnectionError, Denial};
@@ -19,8 +19,6 @@ use crate::driver::net::{ConnectionError, Denial};
 const WAITING_MAX: usize = 1_024;
 /// The pause between two logins at the primary, however many proxies ask.
 const COMPARE_EVERY: Duration = Duration::from_millis(100);
-/// How long a busy primary is asked again. A proxy waits four seconds for the answer.
-const TRIES_FOR: Duration = Duration::from_secs(3);
 
 /// A question about the instance at an address.
 type Question = (Endpoint, oneshot::Sender<DataEvidence>);
@@ -72,19 +70,15 @@ impl Comparisons {
 }
 
 async fn compare(tools: &dyn OperatorTools, primary: &Endpoint) -> DataEvidence {
-    let began = Instant::now();
-    let mut covered = tools.is_covered_by(primary).await;
-    // A proxy that has just started serves an instance of which no agent can tell.
-    while matches!(covered, Err(ConnectionError::Timeout(_))) && began.elapsed() < TRIES_FOR {
-        covered = tools.is_covered_by(primary).await;
-    }
-    match covered {
+    match tools.is_covered_by(primary).await {
         Ok(Some(true)) => DataEvidence::Vouches,
         Ok(Some(false)) => DataEvidence::Denies(Discrepancy::LacksWrites),
         // So does a store that is starting, or that does not know this host.
         Err(ConnectionError::Denied(Denial::Login(_)) | ConnectionError::Server { .. }) => {
             DataEvidence::Denies(Discrepancy::RefusesLogin)
         }
+        // A proxy that has just started would serve an instance of which no agent can tell.
+        Err(ConnectionError::Timeout(_)) => DataEvidence::Pending,
         Ok(None) | Err(_) => DataEvidence::Unknown,
     }
 }

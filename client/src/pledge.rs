@@ -18,7 +18,7 @@ use pool::{Connection, Pool};
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 #[cfg(feature = "tls")]
 use tenure_core::access::Principal;
-use tenure_core::failover::PledgeRequest;
+use tenure_core::failover::{PledgeAnswer, PledgeRequest};
 use tenure_core::values::{Endpoint, NodeId};
 #[cfg(feature = "tls")]
 use tenure_identity::Presented;
@@ -68,13 +68,13 @@ pub struct PledgeListener {
 pub struct IncomingPledge {
     /// The requested pledge.
     pub request: PledgeRequest,
-    answer: oneshot::Sender<bool>,
+    answer: oneshot::Sender<PledgeAnswer>,
 }
 
 impl IncomingPledge {
     /// Answers the question. The other agent may have stopped waiting.
-    pub fn answer(self, pledged: bool) {
-        let _gone = self.answer.send(pledged);
+    pub fn answer(self, answer: PledgeAnswer) {
+        let _gone = self.answer.send(answer);
     }
 }
 
@@ -296,10 +296,9 @@ impl Pledge for PledgeHandler {
         let asked = self.ask.try_send(IncomingPledge { request, answer });
         asked.map_err(|_| Status::resource_exhausted("too many pledge requests are waiting"))?;
         match tokio::time::timeout(ANSWER_WITHIN, answered).await {
-            Ok(pledged) => {
-                let pledged = pledged.unwrap_or(false);
-                Ok(Response::new(v1::PledgeResponse { pledged }))
-            }
+            Ok(answer) => Ok(Response::new(
+                answer.unwrap_or(PledgeAnswer::Refused).into(),
+            )),
             Err(_) => Err(Status::deadline_exceeded("the agent does not answer")),
         }
     }
@@ -340,13 +339,18 @@ impl PledgeSender {
         }
     }
 
-    /// Asks an agent for a pledge. Returns false when the agent refuses, or does not answer within
-    /// `within`. The agent may have pledged even then, which does no harm.
+    /// Asks an agent for a pledge. The answer is unknown if none comes within `within`. The agent
+    /// may have pledged even then, which does no harm.
     ///
     /// A broken connection would delay later questions too. So if it is silent for an eighth of the
     /// time, later questions use new connections until one answers. This call still waits for its
     /// answer. Call it within a runtime.
-    pub async fn ask(&self, agent: &Endpoint, request: &PledgeRequest, within: Duration) -> bool {
+    pub async fn ask(
+        &self,
+        agent: &Endpoint,
+        request: &PledgeRequest,
+        within: Duration,
+    ) -> PledgeAnswer {
         let began = Instant::now();
         let used = self.connection(agent, request.of, within);
         let mut client = PledgeClient::new(used.channel.clone());
@@ -366,14 +370,14 @@ impl PledgeSender {
         match answered {
             Ok(Ok(answer)) => {
                 self.connections.lock().answered(agent, &used, now);
-                answer.into_inner().pledged
+                answer.into_inner().into()
             }
             Ok(Err(why)) => {
                 tracing::debug!(%agent, why = why.message(), "no pledge");
                 self.connections.lock().suspect(agent, &used, now);
-                false
+                PledgeAnswer::Unknown
             }
-            Err(_) => false,
+            Err(_) => PledgeAnswer::Unknown,
         }
     }
 

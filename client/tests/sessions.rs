@@ -7,6 +7,7 @@ use crate::fake;
 use fake::{Cluster, Watched, id, refusing, session::granting, until};
 use std::{collections::BTreeSet, time::Duration};
 use tenure_client::{Client, Options, Sessions, pledge};
+use tenure_core::failover::PledgeAnswer;
 use tenure_core::failover::{
     Grant, Heartbeat, InstanceStatus, PledgeRequest, Presence, PrimaryState,
 };
@@ -357,24 +358,41 @@ async fn agents_ask_one_another_for_pledges() {
         for _ in 0..2 {
             let question = questions.next().await.unwrap();
             let pledged = question.request.epoch == Epoch(4);
-            question.answer(pledged);
+            question.answer(match pledged {
+                true => PledgeAnswer::Given(Some(Incarnation(7))),
+                false => PledgeAnswer::Refused,
+            });
         }
         // Drop one question without an answer.
         drop(questions.next().await);
         questions
     });
     let asker = pledge::PledgeSender::new();
-    assert!(asker.ask(&there, &pledge_request(4), BOUND).await);
-    assert!(!asker.ask(&there, &pledge_request(5), BOUND).await);
-    assert!(!asker.ask(&there, &pledge_request(4), BOUND).await);
+    let given = PledgeAnswer::Given(Some(Incarnation(7)));
+    for (epoch, answer) in [
+        (4, given),
+        (5, PledgeAnswer::Refused),
+        (4, PledgeAnswer::Refused),
+    ] {
+        assert_eq!(
+            asker.ask(&there, &pledge_request(epoch), BOUND).await,
+            answer
+        );
+    }
     let questions = answering.await.unwrap();
     // No agent takes this request, so it times out.
     let short = Duration::from_millis(20);
-    assert!(!asker.ask(&there, &pledge_request(4), short).await);
+    assert_eq!(
+        asker.ask(&there, &pledge_request(4), short).await,
+        PledgeAnswer::Unknown
+    );
     drop(questions);
     let (_held, nobody) = refusing();
     let nobody = Endpoint::new(&nobody).unwrap();
-    assert!(!asker.ask(&nobody, &pledge_request(4), BOUND).await);
+    assert_eq!(
+        asker.ask(&nobody, &pledge_request(4), BOUND).await,
+        PledgeAnswer::Unknown
+    );
 }
 
 /// A slow answer still counts as a pledge. Meanwhile, later requests use another connection.
@@ -386,8 +404,12 @@ async fn a_slow_answer_counts_as_a_pledge() {
     let answering = tokio::spawn(async move {
         let slow = questions.next().await.unwrap();
         // Answer the later request first.
-        questions.next().await.unwrap().answer(true);
-        slow.answer(true);
+        questions
+            .next()
+            .await
+            .unwrap()
+            .answer(PledgeAnswer::Given(None));
+        slow.answer(PledgeAnswer::Given(None));
         questions
     });
     let asker = pledge::PledgeSender::new();
@@ -396,9 +418,15 @@ async fn a_slow_answer_counts_as_a_pledge() {
     let late = async {
         // Longer than a quarter of `within`.
         tokio::time::sleep(Duration::from_millis(600)).await;
-        asker.ask(&there, &pledge_request(4), within).await
+        asker
+            .ask(&there, &pledge_request(4), within)
+            .await
+            .is_given()
     };
-    let both = tokio::join!(asker.ask(&there, &early, within), late);
+    let both = tokio::join!(
+        async { asker.ask(&there, &early, within).await.is_given() },
+        late
+    );
     assert_eq!(both, (true, true));
     drop(answering.await.unwrap());
 }

@@ -212,7 +212,8 @@ impl Inquiry {
         let mut reported_since = None;
         loop {
             let mut evidence = self.ask_replicas().await;
-            if evidence == DataEvidence::Unknown && self.log_vouches(&mut reported_since) {
+            let is_open = matches!(evidence, DataEvidence::Unknown | DataEvidence::Pending);
+            if is_open && self.log_vouches(&mut reported_since) {
                 evidence = DataEvidence::Vouches;
             }
             self.note(|trust| trust.after(evidence));
@@ -225,7 +226,7 @@ impl Inquiry {
     /// asked, or behind a firewall.
     fn log_vouches(&self, since: &mut Option<Instant>) -> bool {
         let (claim, news) = (self.claim(), &self.vouchers.news);
-        let is_doubted = matches!(claim.trust, Trust::Away | Trust::Denied(_));
+        let is_doubted = claim.trust != Trust::Served;
         let within = claim.revoked_within;
         let Some(within) = within.filter(|_| is_doubted && !news.are_stale()) else {
             *since = None;
@@ -258,7 +259,8 @@ impl Inquiry {
             match evidence {
                 DataEvidence::Vouches => return evidence,
                 DataEvidence::Denies(_) => result = evidence,
-                DataEvidence::Unknown => {}
+                DataEvidence::Pending if result == DataEvidence::Unknown => result = evidence,
+                DataEvidence::Pending | DataEvidence::Unknown => {}
             }
         }
         result

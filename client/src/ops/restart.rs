@@ -16,7 +16,8 @@ use tenure_core::values::grammar::listed;
 use tenure_core::values::{Millis, NodeId, Note, Period, ServiceName};
 use tokio::time::{Instant, sleep};
 
-/// An agent reads its database's files every second, and the log has its report a moment later.
+/// An agent reads its database's files every second, and the log has its report a moment later. If
+/// that is late, the order of the restarts may be wrong, which the last check finds.
 const FILES_REPORTED_WITHIN: Duration = Duration::from_millis(1_500);
 /// How long a primary that restarts in its role is spared a failover. It may never start again.
 const KEEPS_ROLE_FOR: Millis = Millis(30_000);
@@ -119,9 +120,9 @@ impl<F: FnMut(String)> Restart<'_, F> {
         self.check_in_force(|_| true).await
     }
 
-    /// An instance that cannot run with its new settings may return with the former ones.
+    /// An instance that cannot run with its new settings may return with the former ones. The first
+    /// report of its new run says so.
     async fn check_in_force(&self, is_meant: impl Fn(&Instance) -> bool) -> Result<(), Error> {
-        sleep(FILES_REPORTED_WITHIN).await;
         let now = self.instances().await?;
         let is_pending = |one: &&Instance| is_meant(one) && one.report.facts.restart.is_some();
         let Some(instance) = now.all().find(is_pending) else {

@@ -19,10 +19,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_core::failover::PledgeAnswer;
 use tenure_core::failover::agent::{Agent, AgentInput, AgentOutput, PersistentState, Start};
 use tenure_core::failover::store::Observation;
 use tenure_core::failover::{Grant, Heartbeat};
-use tenure_core::values::{Millis, Moment, ServiceName};
+use tenure_core::values::{Incarnation, Millis, Moment, ServiceName};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
@@ -157,6 +158,7 @@ pub struct Runner<L, S> {
     alarm: Alarm,
     asked: BTreeMap<u64, IncomingPledge>,
     next_ask: u64,
+    incarnation: Incarnation,
 }
 
 impl<L: Link, S: StateSaver> Runner<L, S> {
@@ -169,6 +171,7 @@ impl<L: Link, S: StateSaver> Runner<L, S> {
         let alarm = Alarm::new()?;
         let kept = parts.start.kept.clone().unwrap_or_default();
         let pace = watch::Sender::new(pace(parts.start.heartbeat));
+        let incarnation = parts.start.member.incarnation;
         let machine = Agent::new(parts.start, clock::now());
         let (tell, reports) = mpsc::channel(REPORTS_MAX);
         let (answer, answers) = mpsc::channel(INPUTS_MAX);
@@ -212,6 +215,7 @@ impl<L: Link, S: StateSaver> Runner<L, S> {
             alarm,
             asked: BTreeMap::new(),
             next_ask: 0,
+            incarnation,
         };
         // The first observation must know of a maintenance that began under an earlier process.
         runner.direct_instances();
@@ -374,7 +378,10 @@ impl<L: Link, S: StateSaver> Runner<L, S> {
                 }
                 AgentOutput::AnswerPledge { ask, pledged } => {
                     if let Some(question) = self.asked.remove(&ask) {
-                        question.answer(pledged);
+                        question.answer(match pledged {
+                            true => PledgeAnswer::Given(Some(self.incarnation)),
+                            false => PledgeAnswer::Refused,
+                        });
                     }
                 }
                 AgentOutput::Request {

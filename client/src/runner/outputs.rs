@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::failover::PledgeRequest;
 use tenure_core::failover::agent::{
     AgentInput, AgentOutput, PersistentService, PersistentState, WriteRight,
 };
 use tenure_core::failover::store::StoreRequest;
+use tenure_core::failover::{PledgeAnswer, PledgeRequest};
 use tenure_core::values::{Endpoint, NodeId, ServiceName};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -314,24 +314,23 @@ impl<S: StateSaver> Outputs<S> {
     fn ask(&mut self, request: u64, from: NodeId, agent: Endpoint, what: PledgeRequest) {
         while self.asks.try_join_next().is_some() {}
         let answer = self.targets.answer.clone();
-        let refused = AgentInput::PledgeAnswered {
+        let unasked = AgentInput::PledgeAnswered {
             request,
             from,
-            pledged: false,
+            answer: PledgeAnswer::Unknown,
         };
         if self.asks.len() >= ASKS_MAX {
             // If the channel is full too, the round of requests expires without an answer.
-            let _full = answer.try_send(refused);
+            let _full = answer.try_send(unasked);
             return;
         }
         let within = Duration::from_millis(what.lasting.0).min(ANSWER_MOST);
         let asker = self.targets.asker.clone();
         self.asks.spawn(async move {
-            let pledged = asker.ask(&agent, &what, within).await;
             let answered = AgentInput::PledgeAnswered {
                 request,
                 from,
-                pledged,
+                answer: asker.ask(&agent, &what, within).await,
             };
             // The receiver is gone when the agent ends.
             let _ended = answer.send(answered).await;

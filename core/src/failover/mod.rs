@@ -26,5 +26,5 @@ pub use planner::balance::{Move, balance};
 pub use self_tests::{Fault, FaultKind, ProxyStatus, SelfTests};
 pub use session::{
     DesiredRole, Directive, Grant, Heartbeat, InstanceStatus, OperatorOrder, OrderAnswer,
-    PledgeRequest, Pledger, Presence, PrimaryState, Surveyed, Writes,
+    PledgeAnswer, PledgeRequest, Pledger, Presence, PrimaryState, Surveyed, Writes,
 };

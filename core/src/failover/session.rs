@@ -375,3 +375,22 @@ pub struct PledgeRequest {
     /// How long the member must refuse promotion. 0 only tests the way there, and promises nothing.
     pub lasting: Millis,
 }
+
+/// What has come of a [`PledgeRequest`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PledgeAnswer {
+    /// No answer has come in time.
+    Unknown,
+    /// The member does not pledge, as after a survey.
+    Refused,
+    /// The member has pledged, in this incarnation. An agent of 0.3.0 does not name one.
+    Given(Option<Incarnation>),
+}
+
+impl PledgeAnswer {
+    /// Whether the member has pledged.
+    #[must_use]
+    pub fn is_given(self) -> bool {
+        matches!(self, Self::Given(_))
+    }
+}

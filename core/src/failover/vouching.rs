@@ -15,6 +15,8 @@ use serde::{Deserialize, Serialize};
 pub enum DataEvidence {
     /// The agent cannot tell, or does not answer.
     Unknown,
+    /// The agent could tell, but the instance has not answered it yet.
+    Pending,
     /// The instance has the data that the log names.
     Vouches,
     /// It does not have them.
@@ -84,7 +86,10 @@ impl Sighting {
             _ if self.of_own(Some(named)) != DataEvidence::Vouches => DataEvidence::Unknown,
             // An errant write or a wrong password here must not stop a primary that replicates.
             DataEvidence::Denies(_) if self.is_linked() => DataEvidence::Unknown,
-            DataEvidence::Unknown | DataEvidence::Vouches | DataEvidence::Denies(_) => found,
+            DataEvidence::Unknown
+            | DataEvidence::Pending
+            | DataEvidence::Vouches
+            | DataEvidence::Denies(_) => found,
         }
     }
 
@@ -116,7 +121,8 @@ impl Trust {
         match (self, evidence) {
             (_, DataEvidence::Vouches) | (Self::Unasked, DataEvidence::Unknown) => Self::Served,
             (_, DataEvidence::Denies(discrepancy)) => Self::Denied(discrepancy),
-            (Self::Served | Self::Away | Self::Denied(_), DataEvidence::Unknown) => self,
+            (Self::Served | Self::Away | Self::Denied(_), DataEvidence::Unknown)
+            | (_, DataEvidence::Pending) => self,
         }
     }
 
@@ -175,6 +181,14 @@ mod tests {
         assert_eq!(starting.of_own(Some(NAMED)), Unknown);
         let reader = |linked| replica(Presence::Running, Some(8), linked).of_own(None);
         assert_eq!([reader(true), reader(false)], [Vouches, Unknown]);
+    }
+
+    #[test]
+    fn a_new_proxy_does_not_serve_an_instance_that_is_slow_to_show_its_data() {
+        let slow =
+            replica(Presence::Running, Some(7), false).of_primary(NAMED, DataEvidence::Pending);
+        assert_eq!(Trust::Unasked.after(slow), Trust::Unasked);
+        assert_eq!(Trust::Served.after(slow), Trust::Served);
     }
 
     #[test]

@@ -12,7 +12,9 @@ use super::{
 use crate::{ParseError, v1, v1::directive::primary};
 use std::collections::BTreeMap;
 use tenure_core::failover::store::{Acks, ReplicaKind};
-use tenure_core::failover::{DesiredRole, Directive, Grant, OperatorOrder, PledgeRequest, Pledger};
+use tenure_core::failover::{
+    DesiredRole, Directive, Grant, OperatorOrder, PledgeAnswer, PledgeRequest, Pledger,
+};
 use tenure_core::records::Lineage;
 use tenure_core::recovery::HighWaterMark;
 use tenure_core::values::limits::{IN_SYNC_MAX, SERVICES_MAX};
@@ -243,6 +245,29 @@ impl From<&PledgeRequest> for v1::PledgeRequest {
             leaseholder: Some(request.leaseholder.into()),
             epoch: request.epoch.0,
             lasting_ms: request.lasting.0,
+        }
+    }
+}
+
+impl From<v1::PledgeResponse> for PledgeAnswer {
+    fn from(wire: v1::PledgeResponse) -> Self {
+        match (wire.pledged, wire.incarnation) {
+            (false, _) => Self::Refused,
+            (true, 0) => Self::Given(None),
+            (true, number) => Self::Given(Some(Incarnation(number))),
+        }
+    }
+}
+
+impl From<PledgeAnswer> for v1::PledgeResponse {
+    fn from(answer: PledgeAnswer) -> Self {
+        let incarnation = match answer {
+            PledgeAnswer::Given(Some(incarnation)) => incarnation.0,
+            PledgeAnswer::Given(None) | PledgeAnswer::Refused | PledgeAnswer::Unknown => 0,
+        };
+        Self {
+            pledged: answer.is_given(),
+            incarnation,
         }
     }
 }

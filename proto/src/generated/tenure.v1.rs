@@ -5977,6 +5977,9 @@ pub struct PledgeRequest {
 pub struct PledgeResponse {
     #[prost(bool, tag = "1")]
     pub pledged: bool,
+    /// The incarnation of the node that has pledged. With 0, the pledge counts only if it arrives in time.
+    #[prost(uint64, tag = "2")]
+    pub incarnation: u64,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -5993,6 +5996,8 @@ pub enum DataEvidence {
     LacksWrites = 4,
     /// It refuses the login that the agent's own instance accepts.
     RefusesLogin = 5,
+    /// The agent could tell, but the instance has not answered it yet.
+    Pending = 6,
 }
 impl DataEvidence {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -6007,6 +6012,7 @@ impl DataEvidence {
             Self::OtherIdentity => "DATA_EVIDENCE_OTHER_IDENTITY",
             Self::LacksWrites => "DATA_EVIDENCE_LACKS_WRITES",
             Self::RefusesLogin => "DATA_EVIDENCE_REFUSES_LOGIN",
+            Self::Pending => "DATA_EVIDENCE_PENDING",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -6018,6 +6024,7 @@ impl DataEvidence {
             "DATA_EVIDENCE_OTHER_IDENTITY" => Some(Self::OtherIdentity),
             "DATA_EVIDENCE_LACKS_WRITES" => Some(Self::LacksWrites),
             "DATA_EVIDENCE_REFUSES_LOGIN" => Some(Self::RefusesLogin),
+            "DATA_EVIDENCE_PENDING" => Some(Self::Pending),
             _ => None,
         }
     }

@@ -121,13 +121,17 @@ async fn an_instance_that_was_empty_before_its_agent_stopped_prevents_the_start(
 async fn machines_that_are_patched_at_once_take_turns() {
     let mut deployment = installed().await;
     // The directory exists during a turn. The node's own credentials must be enough.
-    let turn = "mkdir ../../turn-$PPID && ! tenure primary | grep db-$N && sleep 1 && rmdir ../../turn-$PPID";
+    let turn = "mkdir ../../turn-$PPID && ! tenure primary | grep db-$N && sleep 1 && echo db-$N >> ../turns && rmdir ../../turn-$PPID";
     let patch = format!(
         "tenure node patch --credentials agent/credentials.pem -- sh -c \"{turn}\" & PATCH=$!"
     );
     deployment.paste(1..=3, &patch).await;
     deployment.paste(1..=3, "wait $PATCH").await;
     deployment.paste([1], "tenure status --wait").await;
+    // The machine with the primary comes last.
+    deployment
+        .paste([1], "tail -n 1 ../turns | grep -x db-1")
+        .await;
 
     says(
         exits(&mut deployment, 2, 1, "tenure node patch -- false").await,

@@ -10,6 +10,7 @@ use futures::StreamExt;
 use tenure_client::Credentials;
 use tenure_client::pledge::{self, PledgeSender};
 use tenure_core::access::AccessRole;
+use tenure_core::failover::PledgeAnswer;
 use tenure_core::failover::PledgeRequest;
 use tenure_core::values::Endpoint;
 use tenure_proto::net::{Listener, Security};
@@ -41,7 +42,7 @@ impl Pair {
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             while let Some(question) = questions.next().await {
-                question.answer(true);
+                question.answer(PledgeAnswer::Given(None));
             }
         });
         tasks.spawn(async move {
@@ -68,7 +69,10 @@ impl Pair {
     }
 
     async fn ask(&self, within: Duration) -> bool {
-        self.sender.ask(&self.relay, &self.request, within).await
+        self.sender
+            .ask(&self.relay, &self.request, within)
+            .await
+            .is_given()
     }
 
     fn connections(&self) -> usize {

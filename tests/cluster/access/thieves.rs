@@ -5,6 +5,7 @@ use tenure_client::access::TokenOptions;
 use tenure_client::pledge::{self, PledgeSender};
 use tenure_client::{Consistency, Credentials, FailoverOptions};
 use tenure_core::access::AccessRole;
+use tenure_core::failover::PledgeAnswer;
 use tenure_core::records::ServiceKind;
 use tenure_core::state::{Command, Filter, Record};
 use tenure_core::values::{Incarnation, NodeId};
@@ -185,13 +186,14 @@ fn both_ends_of_a_pledge_are_the_nodes_that_they_claim_to_be() {
             let at = endpoint(questions.address());
             tokio::spawn(async move {
                 if let Some(question) = questions.next().await {
-                    question.answer(true);
+                    question.answer(PledgeAnswer::Given(None));
                 }
                 questions.next().await
             });
             PledgeSender::with_credentials(asker.cloned())
                 .ask(&at, &request, WAIT.bound)
                 .await
+                .is_given()
         };
         assert!(pledged(Some(&primary), Some(&replica)).await);
         for asker in [None, Some(&third)] {

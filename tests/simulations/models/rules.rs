@@ -184,7 +184,7 @@ pub fn cases() -> Vec<Case> {
         time(AwaitLeaseLimit, (2, 2, 0, 2), "A new leader waits for `lease_limit`, not the policy's lease."),
         time(AskEveryMember, (3, 3, 0, 0), "The primary needs every member's pledge."),
         time(WitnessInSync, (2, 3, 0, 0), "A fence by expiry needs the word of a member in sync."),
-        time(LatePledgeIsVoid, (3, 3, 0, 1), "A pledge is void once the right to write has ended."),
+        time(LatePledgeIsVoid, (3, 3, 0, 1), "A late pledge is void if its member has booted."),
         time(AssumePledgeAtBoot, (2, 3, 0, 1), "A node that has booted assumes that it had pledged."),
         time(ConfirmOnceCovered, (2, 3, 2, 0), "`confirm` waits until a lease covers earlier pledges."),
         time(ReplacementIsNoFence, (2, 0, 0, 1), "The join of another machine is no fence."),

@@ -3,7 +3,7 @@
 use super::identity::KnownData;
 use crate::copies::{CopyOrder, StorageNodeStatus};
 use crate::failover::store::{Acks, Conclusion, StoreReport, StoreRequest};
-use crate::failover::{Grant, Heartbeat, PledgeRequest};
+use crate::failover::{Grant, Heartbeat, PledgeAnswer, PledgeRequest};
 use crate::records::{ControlLoss, Lifecycle, MembershipRecord};
 use crate::recovery::HighWaterMark;
 use crate::values::{Endpoint, Epoch, Member, Millis, Moment, NodeId, ServiceName};
@@ -53,8 +53,8 @@ pub enum AgentInput {
         request: u64,
         /// The node that answered.
         from: NodeId,
-        /// Whether that node pledged.
-        pledged: bool,
+        /// What that node has said.
+        answer: PledgeAnswer,
     },
     /// A server of the node's cluster has proven with its key that an admin has given the node to
     /// another machine. A key that is merely refused is no such decision.

@@ -17,6 +17,7 @@ pub(crate) mod pledges;
 mod standing;
 
 pub use identity::KnownData;
+pub use instance::LATE_PLEDGES_WITHIN;
 pub use io::{AgentInput, AgentOutput, PersistentRules, PersistentService, PersistentState, Start};
 pub use standing::WriteRight;
 
@@ -240,13 +241,10 @@ impl Agent {
             AgentInput::PledgeAnswered {
                 request,
                 from,
-                pledged,
+                answer,
             } => {
-                // Promise 1: once the right to write has ended, a survey may have found no pledge,
-                // and a member that has rebooted since then has forgotten that it must refuse.
-                let instances = self.instances.values_mut();
-                for instance in instances.filter(|instance| now < instance.may_write_until()) {
-                    instance.lease.pledges.answered(request, from, pledged);
+                for instance in self.instances.values_mut() {
+                    instance.hear_pledge(now, request, from, answer);
                 }
             }
             AgentInput::Replaced => self.replaced(),
@@ -403,13 +401,10 @@ impl Agent {
         }
         let (member, every) = (self.start.member, self.rules.heartbeat);
         for (service, instance) in within(&mut self.instances, scope) {
-            let Some(epoch) = instance.primary_by(now) else {
+            let Some(epoch) = instance.writes_in.filter(|_| instance.wants_pledges(now)) else {
                 continue;
             };
             let directive = instance.directive.as_ref();
-            if directive.is_some_and(|directive| !directive.renews_lease()) {
-                continue;
-            }
             let own = directive.and_then(|directive| directive.lease);
             let lasting = own.unwrap_or(self.rules.lease);
             let half = Millis(lasting.0 / 2);

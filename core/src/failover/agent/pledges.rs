@@ -8,8 +8,9 @@
 //!
 //! Three rules keep pledges from causing a split brain:
 //!
-//! - A pledge is void if it arrives after the primary's right to write has ended. So once the
-//!   lease is over and one member has no pledge running, only a grant can bring that right back.
+//! - A pledge that arrives after the primary's right to write has ended counts only from the
+//!   incarnation that the leader has named (`instance/absence.rs`). A later one may have forgotten
+//!   a survey.
 //! - A node that has just booted may have forgotten a pledge, so it refuses promotion for as long
 //!   as a pledge can last. That is the longest lease of any of its services.
 //! - A new member was not asked for the earlier pledges. So it does not count as in sync until a
@@ -92,6 +93,11 @@ impl Pledges {
         let given = self.given.entry(from).or_insert(round.until);
         *given = round.until.max(*given);
         self.count();
+    }
+
+    /// Whether this request is one of this service's open rounds.
+    pub(super) fn has_asked(&self, request: u64) -> bool {
+        self.rounds.iter().any(|round| round.request == request)
     }
 
     /// When the latest round began, whatever its result. The next round begins one heartbeat later.

@@ -254,6 +254,9 @@ impl Blocker {
                     quoted(why)
                 )
             }
+            Self::NotRestarted { node, why } if why.as_str().is_empty() => {
+                format!("The agent of {node} has not answered in time, and may still restart.")
+            }
             Self::NotRestarted { node, why } => {
                 format!(
                     "The agent of {node} has not begun the restart.{}",

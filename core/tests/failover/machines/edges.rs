@@ -4,6 +4,7 @@
 use super::member::{
     Bench, one, other, pause_of, primary, proof, replica, requests, running, standby, surveyed,
 };
+use tenure_core::failover::PledgeAnswer;
 use tenure_core::failover::agent::{AgentInput, AgentOutput};
 use tenure_core::failover::store::{Acks, Observation, Observed};
 use tenure_core::failover::{DesiredRole, Directive, Grant, Presence};
@@ -31,7 +32,7 @@ fn pledges_after(bench: &mut Bench, span: u64) -> usize {
             bench.tell(AgentInput::PledgeAnswered {
                 request,
                 from: node,
-                pledged: true,
+                answer: PledgeAnswer::Given(None),
             });
         }
     }

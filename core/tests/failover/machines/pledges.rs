@@ -9,7 +9,7 @@ use tenure_core::failover::agent::{
     Agent, AgentInput, AgentOutput, PersistentRules, PersistentState, Start,
 };
 use tenure_core::failover::store::Observed;
-use tenure_core::failover::{DesiredRole, Directive};
+use tenure_core::failover::{DesiredRole, Directive, PledgeAnswer};
 use tenure_core::records::ControlLoss;
 use tenure_core::values::{Incarnation, Member, Millis, Moment, NodeId, ServiceName};
 
@@ -30,7 +30,10 @@ fn answers(bench: &mut Bench, request: u64, from: u64, pledged: bool) {
     bench.tell(AgentInput::PledgeAnswered {
         request,
         from,
-        pledged,
+        answer: match pledged {
+            true => PledgeAnswer::Given(Some(Incarnation(1))),
+            false => PledgeAnswer::Refused,
+        },
     });
 }
 

@@ -6,6 +6,7 @@ use super::member::{
 };
 use crate::failover::world::service;
 use tenure_core::failover::Directive;
+use tenure_core::failover::PledgeAnswer;
 use tenure_core::failover::agent::{AgentInput, AgentOutput, WriteRight};
 use tenure_core::failover::store::{FenceKind, Observation, Observed, StoreRequest};
 use tenure_core::records::Health;
@@ -23,7 +24,7 @@ fn pledges_for(out: &[AgentOutput]) -> Vec<AgentInput> {
             pledges.push(AgentInput::PledgeAnswered {
                 request: *request,
                 from: *node,
-                pledged: true,
+                answer: PledgeAnswer::Given(None),
             });
         }
     }

@@ -92,6 +92,10 @@ struct Primary {
     pledgers: Set<Node>,
     /// The replacements of which it has heard. For any other, it asks the former machine.
     replaced: Set<Node>,
+    /// The members whose present incarnation it has not heard of.
+    strangers: Set<Node>,
+    /// Whether it has confirmed a fence, and has had no grant since.
+    is_idle: bool,
     pledges: Arc<Pledges>,
 }
 
@@ -110,6 +114,8 @@ struct Grant {
     lease: u8,
     replicas: Set<Node>,
     replaced: Set<Node>,
+    /// The nodes that have booted since it was sent.
+    strangers: Set<Node>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -221,6 +227,8 @@ impl Model for Leases {
                 lease: LEASE,
                 pledgers: members - Set::of(Node::A),
                 replaced: Set::EMPTY,
+                strangers: Set::EMPTY,
+                is_idle: false,
                 pledges: Arc::default(),
             },
             standbys: PerNode::default(),
@@ -257,6 +265,10 @@ impl Model for Leases {
             Property::<Self>::sometimes("pledges outlast the leader's lease", |_, state| {
                 let has_members = !state.primary.pledgers.is_empty();
                 has_members && state.is_lease_over() && state.first_may_write()
+            }),
+            Property::<Self>::sometimes("late pledges are awaited", |_, state| {
+                let is_asking = |round: Round| round.sent == state.primary.clock;
+                !state.first_may_write() && state.round.is_some_and(is_asking)
             }),
         ];
         all.retain(|property| self.only.is_none_or(|only| only == property.name));

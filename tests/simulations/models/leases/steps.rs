@@ -111,7 +111,9 @@ impl Leases {
         steps.extend(state.grant.map(|_| Step::HearGrant));
         let has_asked = state.round.is_some_and(|round| round.sent == primary.clock);
         let would_gain = moment(primary.clock + primary.lease) > primary.leased_until;
-        if state.first_may_write() && would_gain && !has_asked {
+        // The product waits for late pledges only under further conditions, and not for ever.
+        let may_be_late = !primary.is_idle && !primary.pledgers.is_empty();
+        if (state.first_may_write() || may_be_late) && would_gain && !has_asked {
             steps.push(Step::AskForPledges);
         }
         let asked = state.round.map_or(Set::EMPTY, |round| round.unanswered);
@@ -262,6 +264,7 @@ impl Leases {
             lease: state.lease,
             replicas: state.log.replicas(),
             replaced: state.replaced,
+            strangers: Set::EMPTY,
         });
     }
 
@@ -279,7 +282,8 @@ impl Leases {
             pledges.on_new_member();
         }
         pledges.on_lease(until);
-        primary.replaced = grant.replaced;
+        (primary.replaced, primary.strangers) = (grant.replaced, grant.strangers);
+        primary.is_idle = false;
         primary.leased_until = primary.leased_until.max(until);
         (primary.lease, primary.pledgers) = (grant.lease, grant.replicas);
     }
@@ -311,13 +315,15 @@ impl Leases {
             *until = self.granter_until(state.now, round.lasting).max(*until);
         }
         let request = round.sent.into();
-        let counts = state.first_may_write() || self.rules.lack(Rule::LatePledgeIsVoid);
+        let is_known = !is_bound || !state.primary.strangers.has(node);
+        let counts = state.first_may_write() || is_known || self.rules.lack(Rule::LatePledgeIsVoid);
         Arc::make_mut(&mut state.primary.pledges).answered(request, id(node), counts);
     }
 
     fn fence(&self, state: &mut State, fence: Fence) {
         if fence == Fence::Confirmed {
             (state.primary.leased_until, state.round) = (Moment(0), None);
+            state.primary.is_idle = true;
             Arc::make_mut(&mut state.primary.pledges).end();
             Arc::make_mut(&mut state.leader.leases).release(member(Node::A), Moment(0));
             state
@@ -358,6 +364,11 @@ impl Leases {
             pledged_until,
             refuses: false,
         };
+        let booted = Set::of(node);
+        state.primary.strangers = state.primary.strangers | booted;
+        if let Some(grant) = &mut state.grant {
+            grant.strangers = grant.strangers | booted;
+        }
         state.events += 1;
     }
 

@@ -4,6 +4,8 @@ mod absence;
 mod parts;
 mod request;
 
+pub use absence::LATE_PLEDGES_WITHIN;
+
 use super::{PersistentService, pledges::Pledges};
 use crate::copies::{CopyOrder, StorageNodeStatus};
 use crate::failover::store::{Attachable, Goal, Observed, Proven, StoreReport};

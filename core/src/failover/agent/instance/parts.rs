@@ -9,7 +9,7 @@ use crate::failover::store::{
 use crate::failover::{OrderAnswer, Surveyed};
 use crate::records::{Returned, StopReason};
 use crate::values::{DataId, Endpoint, Epoch, Incarnation, Member, Moment, NodeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The report before the first observation, from what an earlier process of the agent has saved.
 pub(super) fn first_report(kept: &PersistentService) -> StoreReport {
@@ -92,6 +92,8 @@ pub(in crate::failover::agent) struct Lease {
     pub pledgers: Option<BTreeMap<NodeId, Endpoint>>,
     /// The last known agent address of each member that could replace this primary.
     pub agents: BTreeMap<Member, Endpoint>,
+    /// The members whose latest answer was a pledge, in the incarnation that `agents` has.
+    pub willing: BTreeSet<NodeId>,
     /// The pledges of other members, which also allow the instance to take writes.
     pub pledges: Pledges,
 }

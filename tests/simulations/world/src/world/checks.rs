@@ -2,6 +2,7 @@
 
 use super::World;
 use std::collections::{BTreeMap, BTreeSet};
+use tenure_core::failover::agent::LATE_PLEDGES_WITHIN;
 use tenure_core::failover::agent::{AgentInput, WriteRight};
 use tenure_core::records::{Assignment, Completeness, Considered, FenceProof};
 use tenure_core::values::{Epoch, Millis, Moment, Position};
@@ -49,6 +50,8 @@ pub struct Checks {
     pub fences: BTreeMap<(u64, usize), Fence>,
     /// When each node's agent last started or came back from an absence, by the node's clock.
     pub(super) returns: BTreeMap<u64, Moment>,
+    /// When each node last got a pledge, by its clock.
+    pub(super) pledged: BTreeMap<u64, Moment>,
     /// How many leases began.
     pub primary_epochs: u64,
     /// How many leaders were elected. The term does not show that, because a restore makes it jump.
@@ -164,7 +167,8 @@ impl World {
     }
 
     /// Promise 2, checked after each input to an agent: nothing but a failed fence delays a fence,
-    /// except that an agent may wait for a grant during the first lease after its own absence.
+    /// except that an agent may wait for a grant during the first lease after its own absence, and
+    /// for a late pledge if it has lived on pledges.
     pub(super) fn check_fences(&mut self, node: u64) {
         let now = self.clock(node);
         for service in 0..self.services.len() {
@@ -175,7 +179,10 @@ impl World {
             }
             let returned = self.checks.returns.get(&node);
             let may_ask = returned.is_some_and(|at| now < at.after(self.longest_lease));
-            if may_ask && standing == Some(WriteRight::Expired) {
+            let pledged = self.checks.pledged.get(&node);
+            let longest_wait = self.longest_lease.plus(LATE_PLEDGES_WITHIN);
+            let may_await = pledged.is_some_and(|at| now < at.after(longest_wait));
+            if (may_ask || may_await) && standing == Some(WriteRight::Expired) {
                 continue;
             }
             match self.checks.fences.get(&(node, service)) {

@@ -263,8 +263,8 @@ impl World {
                 to,
                 from,
                 request,
-                pledged,
-            } => self.pledge_answered(to, from, request, pledged),
+                answer,
+            } => self.pledge_answered(to, from, request, answer),
             Event::Data => self.data(),
         }
     }

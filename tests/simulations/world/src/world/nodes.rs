@@ -3,6 +3,7 @@
 use super::{Event, Place, World, clocks::drifted, model::At};
 use crate::store::Store;
 use std::{collections::BTreeMap, rc::Rc};
+use tenure_core::failover::PledgeAnswer;
 use tenure_core::failover::PledgeRequest;
 use tenure_core::failover::agent::{Agent, AgentInput, AgentOutput, PersistentState, Start};
 use tenure_core::failover::store::Reporter;
@@ -324,7 +325,10 @@ impl World {
                     to,
                     from: id,
                     request,
-                    pledged,
+                    answer: match pledged {
+                        true => PledgeAnswer::Given(Some(self.member(id).incarnation)),
+                        false => PledgeAnswer::Refused,
+                    },
                 };
                 self.hop(Place::Node(id), Place::Node(to), event);
             }
@@ -343,13 +347,27 @@ impl World {
         }
     }
 
-    pub(super) fn pledge_answered(&mut self, to: u64, from: u64, request: u64, pledged: bool) {
-        self.count(if pledged { "pledged" } else { "pledge refused" });
+    pub(super) fn pledge_answered(
+        &mut self,
+        to: u64,
+        from: u64,
+        request: u64,
+        answer: PledgeAnswer,
+    ) {
+        self.count(if answer.is_given() {
+            "pledged"
+        } else {
+            "pledge refused"
+        });
+        let now = self.clock(to);
+        self.checks
+            .pledged
+            .extend(answer.is_given().then_some((to, now)));
         let from = NodeId(from);
         let answered = AgentInput::PledgeAnswered {
             request,
             from,
-            pledged,
+            answer,
         };
         self.tell_agent(to, answered);
     }

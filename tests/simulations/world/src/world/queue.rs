@@ -110,7 +110,7 @@ pub enum Event {
         to: u64,
         from: u64,
         request: u64,
-        pledged: bool,
+        answer: tenure_core::failover::PledgeAnswer,
     },
     /// Stores replicate, clients write, and writes are acknowledged.
     Data,
