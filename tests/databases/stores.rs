@@ -58,6 +58,14 @@ scenarios!(on_mysql, Mariadb, Plan::on(Dialect::MySql), #[ignore = "needs mysqld
 scenarios!(on_postgres, Postgres, Plan::default(), #[ignore = "needs postgres"], #[ignore = "needs postgres"]);
 scenarios!(on_postgres_18, Postgres, Plan::on_postgres(Version::V18), #[ignore = "needs postgresql-18"], #[ignore = "needs postgresql-18"]);
 
+mod pledged_postgres {
+    use super::*;
+    rows! { #[ignore = "needs postgres"] Deployment::<Postgres>::with_production_timing().await => scenarios::without_servers_a_primary_outlasts_a_late_pledge, }
+}
+mod pledged_mariadb {
+    use super::*;
+    rows! { #[ignore = "needs mariadbd"] Deployment::<Mariadb>::with_production_timing().await => scenarios::without_servers_a_primary_outlasts_a_late_pledge, }
+}
 mod released_postgres {
     use super::*;
     rows! { #[ignore = "needs postgres"] Deployment::<Postgres>::start().await => scenarios::a_released_service_goes_on_without_tenure, }

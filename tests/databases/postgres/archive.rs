@@ -1,7 +1,7 @@
 //! The WAL archive across changes of primary, and the restore of backups without Tenure.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use tenure_core::records::Uncarried;
 use testkit::postgres::config::owners_command;
@@ -136,6 +136,27 @@ impl Deployment {
         (deployment, fetch)
     }
 
+    async fn back_up(&self, node: u64, to: &Path) {
+        let mut command = owners_command(&self.program("pg_basebackup"));
+        let source = format!("postgresql://postgres@{}", self.address(node));
+        command.args(["--checkpoint=fast", "--dbname", &source, "--pgdata"]);
+        command.arg(to);
+        output_of(command).await;
+    }
+
+    /// The node's agent must be stopped.
+    async fn restore_by_the_manual(&mut self, node: u64, backup: &Path, fetch: &str) {
+        let (data, port) = (self.data(node), self.address(node).port());
+        self.kill(node);
+        std::fs::remove_dir_all(&data).expect("removed");
+        std::fs::rename(backup, &data).expect("restored");
+        std::fs::write(data.join("recovery.signal"), "").expect("written");
+        let lines = format!("port = {port}\narchive_mode = off\nrestore_command = '{fetch}'");
+        self.add_line(node, &lines);
+        self.start_store(node);
+        self.shows(node, "SELECT pg_is_in_recovery()", "f").await;
+    }
+
     /// Writes more WAL than a slot keeps.
     async fn outrun_slots(&self, primary: u64) {
         for _ in 0..14 {
@@ -206,11 +227,9 @@ async fn a_base_backup_restores_to_the_end_of_the_archive_by_the_manual() {
     let backups = deployment.owners_directory("backups");
     for node in [1, 2] {
         deployment.shows(node, overrides, "0").await;
-        let mut command = owners_command(&deployment.program("pg_basebackup"));
-        let source = format!("postgresql://postgres@{}", deployment.address(node));
-        command.args(["--checkpoint=fast", "--dbname", &source, "--pgdata"]);
-        command.arg(backups.join(node.to_string()));
-        output_of(command).await;
+        deployment
+            .back_up(node, &backups.join(node.to_string()))
+            .await;
     }
     load.acknowledged(200).await;
     load.rest().await;
@@ -218,19 +237,11 @@ async fn a_base_backup_restores_to_the_end_of_the_archive_by_the_manual() {
     let all = deployment.stores[&2].contents().await;
 
     deployment.stop_agent(3).await;
-    let (data, own) = (deployment.data(3), deployment.address(3));
+    let own = deployment.address(3);
     for node in ["1", "2"] {
-        deployment.kill(3);
-        std::fs::remove_dir_all(&data).expect("removed");
-        std::fs::rename(backups.join(node), &data).expect("restored");
-        std::fs::write(data.join("recovery.signal"), "").expect("written");
-        let lines = format!(
-            "port = {}\narchive_mode = off\nrestore_command = '{fetch}'",
-            own.port()
-        );
-        deployment.add_line(3, &lines);
-        deployment.start_store(3);
-        deployment.shows(3, "SELECT pg_is_in_recovery()", "f").await;
+        deployment
+            .restore_by_the_manual(3, &backups.join(node), &fetch)
+            .await;
         assert_eq!(deployment.stores[&3].contents().await, all, "node {node}");
     }
     assert_eq!(load.lost_at(own).await, BTreeSet::new());
@@ -246,4 +257,93 @@ async fn a_template_does_not_bring_the_restore_command_back() {
     deployment.add_line(2, &format!("restore_command = '{fetch}'"));
     deployment.shows(2, is_overridden, "t").await;
     deployment.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
+async fn a_restore_follows_the_primary_although_a_drill_has_archived_a_timeline() {
+    let (mut deployment, fetch) = Deployment::with_plain_archive().await;
+    let (mut load, backups) = (
+        deployment.busy().await,
+        deployment.owners_directory("backups"),
+    );
+    let signal = "SELECT ((pg_stat_file('standby.signal')).modification = 'epoch')::text";
+    deployment.shows(1, signal, "true").await;
+    deployment.back_up(1, &backups.join("base")).await;
+    let archive = deployment.directory.path().join("archive");
+    let fork = deployment.ask(1, "SELECT pg_current_wal_lsn()").await;
+    let drills = [3, 4].map(|number| archive.join(format!("0000000{number}.history")));
+    let history = format!("1\t0/1\tthe template\n2\t{fork}\tno recovery target specified\n");
+    for file in &drills {
+        std::fs::write(file, &history).expect("written");
+    }
+    let timeline = "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)";
+    let before = ALL.map(|node| deployment.data_id(node));
+    for number in ["00000005", "00000006"] {
+        load.acknowledged(100).await;
+        deployment.settled().await;
+        deployment.survives_a_kill(&load).await;
+        let (primary, _) = deployment.primary().await;
+        assert_eq!(deployment.ask(primary, timeline).await, number);
+    }
+    assert_eq!(ALL.map(|node| deployment.data_id(node)), before, "no copy");
+    load.rest().await;
+    let (primary, _) = deployment.primary().await;
+    deployment.archives_all(primary).await;
+    for file in &drills {
+        assert_eq!(std::fs::read_to_string(file).expect("kept"), history);
+    }
+    let [spare, _] = others(primary);
+    deployment.stop_agent(spare).await;
+    deployment
+        .restore_by_the_manual(spare, &backups.join("base"), &fetch)
+        .await;
+    assert_eq!(
+        load.lost_at(deployment.address(spare)).await,
+        BTreeSet::new()
+    );
+    deployment.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
+async fn an_archive_that_hangs_stops_no_failover_and_its_command_stays_out_of_the_log() {
+    let (mut deployment, _) = Deployment::with_plain_archive().await;
+    let load = deployment.busy().await;
+    for node in ALL {
+        deployment.add_line(node, "restore_command = 'sleep 600'");
+    }
+    let is_overridden = "SELECT sourcefile LIKE '%/tenure.conf' FROM pg_file_settings WHERE name = 'restore_command' ORDER BY seqno DESC LIMIT 1";
+    for node in ALL {
+        deployment.shows(node, is_overridden, "t").await;
+    }
+    deployment.settled().await;
+    let (_, epoch) = deployment.primary().await;
+    deployment.survives_a_kill(&load).await;
+    let (primary, now) = deployment.primary().await;
+    assert_eq!(now, epoch.next());
+    let log = deployment.stores[&primary].log();
+    assert!(
+        !log.contains("TO PROGRAM E'rm -f") && !log.contains("timeout -s"),
+        "{log}"
+    );
+    deployment.finish(load).await;
+}
+
+/// The machine has lost power between the reservation and the promotion, and has booted.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
+async fn a_standby_returns_although_it_has_reserved_a_timeline_in_vain() {
+    let mut deployment = Deployment::start().await;
+    let (load, before) = (deployment.busy().await, deployment.data_id(3));
+    deployment.settled().await;
+    deployment.stop_agent(3).await;
+    let reserve = "COPY (SELECT WHERE false) TO PROGRAM ': > pg_wal/00000003.history'";
+    deployment.tell(3, &[reserve]).await;
+    deployment.restart_store(3);
+    deployment.start_agent(3).await;
+    deployment.all_stream_from(1).await;
+    assert!(!deployment.data(3).join("pg_wal/00000003.history").exists());
+    assert_eq!(deployment.data_id(3), before);
+    deployment.finish(load).await;
 }

@@ -3,7 +3,8 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 
-use testkit::postgres::config::ADMISSIONS;
+use testkit::postgres::config::{ADMISSIONS, OPERATOR};
+use testkit::postgres::link;
 
 use super::deployment::Deployment;
 use crate::stores::deployment::node;
@@ -73,4 +74,45 @@ async fn a_primary_that_is_too_damaged_for_a_login_is_replaced() {
     fs::set_permissions(&map, Permissions::from_mode(0o600)).expect("changed");
     deployment.all_stream_from(next).await;
     deployment.finish(load).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
+async fn the_forecast_says_no_while_a_possible_successor_has_no_connection_to_spare() {
+    let deployment = Deployment::start().await;
+    deployment.settled().await;
+    deployment.survives_loss_of_first(true).await;
+    let mut sessions = Vec::new();
+    let is_full = async || {
+        while let Ok(session) = link::connect(deployment.address(3), OPERATOR).await {
+            sessions.push(session);
+        }
+        let (_, forecasts) = deployment
+            .client
+            .admin()
+            .what_if_lost(&node(1))
+            .await
+            .ok()?;
+        forecasts.first()?.decision.is_err().then_some(())
+    };
+    deployment.until("the forecast", is_full).await;
+    drop(sessions);
+    deployment.survives_loss_of_first(true).await;
+    deployment.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
+async fn the_forecast_says_no_while_the_agents_have_a_former_password() {
+    let deployment = Deployment::start().await;
+    deployment.settled().await;
+    deployment.survives_loss_of_first(true).await;
+    let query = "SELECT rolpassword FROM pg_authid WHERE rolname = 'tenure'";
+    let former = deployment.ask(1, query).await;
+    for (password, survives) in [("another", false), (&former, true)] {
+        let change = format!("ALTER ROLE tenure PASSWORD '{password}'");
+        deployment.tell(1, &[&change]).await;
+        deployment.survives_loss_of_first(survives).await;
+    }
+    deployment.stop().await;
 }

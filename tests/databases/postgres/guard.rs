@@ -182,3 +182,26 @@ async fn a_setting_that_displaces_the_guard_is_named_without_any_session() {
     }
     deployment.stop().await;
 }
+
+/// An operator stops all three, the standbys first.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
+async fn a_fast_shutdown_ends_a_commit_that_waits_and_confirms_nothing() {
+    let mut deployment = Deployment::start().await;
+    deployment.shows(1, LOADS_GUARD, "true").await;
+    let session = writer_at(deployment.address(1)).await;
+    for node in ALL {
+        deployment.stop_agent(node).await;
+    }
+    deployment.kill(2);
+    deployment.kill(3);
+    let (answer, _) = send(session, &insert(1));
+    deployment.waits_for_standbys(1, &insert(1)).await;
+    let primary = &deployment.stores[&1];
+    primary.terminate();
+    let has_exited = async || primary.pid().is_none().then_some(());
+    deployment.until("the exit", has_exited).await;
+    assert!(primary.log().contains("database system is shut down"));
+    answer.await.expect("no panic").expect_err("no success");
+    deployment.stop().await;
+}

@@ -25,6 +25,7 @@ use testkit::cluster::in_process::Servers;
 use testkit::cluster::{Access, Options, Timing};
 use testkit::deployment::config::{AgentFile, node_name};
 use testkit::deployment::operator;
+use testkit::failover::network::Host;
 use testkit::failover::writer::Protocol;
 use testkit::mariadb::{dialect::Dialect, server::Mariadb};
 use testkit::postgres::{config::Version, server::Postgres};
@@ -199,6 +200,8 @@ pub struct Deployment<S> {
     agents: BTreeMap<u64, Handle>,
     /// In place of each node's proxy process. It runs until the node's next agent starts.
     proxies: BTreeMap<u64, tokio::task::JoinSet<()>>,
+    /// Where the next agents of these nodes listen for pledges. Others take any port.
+    pledge_addresses: BTreeMap<u64, SocketAddr>,
     /// The deployment's servers, which run in this process.
     pub servers: Servers,
     /// The store of each node.
@@ -290,6 +293,7 @@ impl<S: Kind> Deployment<S> {
             unshown,
             agents: BTreeMap::new(),
             proxies: BTreeMap::new(),
+            pledge_addresses: BTreeMap::new(),
             servers,
             stores,
             client,
@@ -328,7 +332,20 @@ impl<S: Kind> Deployment<S> {
 
     /// The default configuration of a node's agent.
     pub fn agent_config(&self, node: u64) -> AgentFile {
-        AgentFile::new(node, &self.servers.apis, self.directory.path())
+        let file = AgentFile::new(node, &self.servers.apis, self.directory.path());
+        let pledges = self.pledge_addresses.get(&node).copied();
+        AgentFile {
+            pledges: pledges.unwrap_or(file.pledges),
+            ..file
+        }
+    }
+
+    /// Restarts a node's agent at a port that its successors keep. Without servers, a primary
+    /// would not learn of a new one.
+    pub async fn fix_pledge_address(&mut self, node: u64) {
+        let address = Host::LOOPBACK.free_address().expect("a port");
+        self.pledge_addresses.insert(node, address);
+        self.restart_agents(&[node]).await;
     }
 
     /// Starts the agent of a node's store.

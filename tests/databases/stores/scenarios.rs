@@ -99,11 +99,6 @@ pub async fn an_agent_that_is_back_within_its_grace_moves_nothing<S: Kind>(
         deployment.start_agent(primary).await;
         deployment.outlast_leases(&load, 2).await;
         assert_eq!(deployment.primary().await, (primary, epoch));
-        // An agent that finds its lease expired fences at once, and a restart is a failover. The
-        // page of limits says so.
-        if S::FENCE == super::deployment::Fence::Restart {
-            continue;
-        }
         // The agent stays away for over a lease. But the replicas' agents see that the primary
         // answers.
         deployment.drop_agent(primary);
@@ -166,6 +161,29 @@ pub async fn without_servers_a_primary_serves_on_pledges<S: Kind>(mut deployment
     // primary's fault.
     assert_eq!(load.refused_since(begun), 0);
     assert_eq!(load.unknown_since(begun), 0);
+    deployment.finish(load).await;
+}
+
+pub async fn without_servers_a_primary_outlasts_a_late_pledge<S: Kind>(
+    mut deployment: Deployment<S>,
+) {
+    deployment.fix_pledge_address(2).await;
+    let load = deployment.busy().await;
+    deployment.settled().await;
+    let (begun, before) = (Moment::now(), deployment.primary().await);
+    deployment.servers.stop_all().await;
+    deployment.outlast_leases(&load, 2).await;
+    deployment.drop_agent(2);
+    deployment.outlast_leases(&load, 2).await;
+    deployment.start_agent(2).await;
+    // Longer than the wait for a late pledge.
+    deployment.outlast_leases(&load, 6).await;
+    deployment.servers.start_all().await;
+    assert_eq!(deployment.primary().await, before);
+    assert_eq!(
+        (load.refused_since(begun), load.unknown_since(begun)),
+        (0, 0)
+    );
     deployment.finish(load).await;
 }
 

@@ -92,6 +92,7 @@ struct OfProcess {
     is_pausing: bool,
     /// The timeline whose ancestors the archiver has been given.
     rearchived: Option<u32>,
+    taken_timelines: Vec<u32>,
     /// The replayed position, and the file with the WAL up to there.
     tail: Option<(Lsn, Option<SavedWrites>)>,
     unused_slots: BTreeMap<String, Moment>,
@@ -222,6 +223,11 @@ impl Memory {
         }
     }
 
+    /// Hears which of the next timelines the archive has.
+    pub(crate) fn hear_of_timelines(&mut self, taken: Vec<u32>) {
+        self.process.taken_timelines = taken;
+    }
+
     /// Turns the answers into facts.
     pub(crate) fn interpret(&mut self, answers: Answers, now: Moment) -> Reading {
         self.known.jobs.pass(now);
@@ -338,6 +344,7 @@ impl Memory {
                 .is_some_and(|primary| process.files.raise_enough(&own, primary)),
             has_unreported_losses: self.has_unreported_losses(&own),
             restore_command: self.restore_command(),
+            taken_timelines: process.taken_timelines.clone(),
             is_foreign: self.is_foreign(&own),
             abandoned_slots: self.abandoned_slots(&own, now),
             former: self.former.clone().or(deposal_due),

@@ -114,7 +114,8 @@ impl Postgres {
             // Anybody may end a session. Only a new one shows whether the server is gone.
             None | Some((_, Err(Error::Connection(ConnectionError::Unreachable(_))))) => {
                 let mut own = self.claim().await?;
-                let snapshot = own.connection.snapshot(depth).await?;
+                // This may be a new process, whose first report must show a pending restart.
+                let snapshot = own.connection.snapshot(Depth::Whole).await?;
                 (own, snapshot)
             }
             Some((own, snapshot)) => (own, snapshot?),

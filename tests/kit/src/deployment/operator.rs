@@ -82,8 +82,10 @@ pub async fn receipt(
 
 /// The leader's explanation of a service, for the message of a failed test.
 pub async fn diagnosis(client: &Client, service: &ServiceName) -> String {
+    let findings = client.admin().findings(service).await.unwrap_or_default();
+    let findings = Vec::from_iter(findings.iter().map(ToString::to_string));
     match client.admin().explain(service).await {
-        Ok((_, explanation)) => format!("{explanation:?}"),
+        Ok((_, explanation)) => format!("{findings:?}; {explanation:?}"),
         Err(error) => format!("no explanation: {error}"),
     }
 }

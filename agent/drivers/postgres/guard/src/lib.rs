@@ -15,6 +15,7 @@ mod magic;
 mod server;
 mod settings;
 mod signals;
+mod termination;
 
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::ptr::null_mut;

@@ -33,6 +33,7 @@ unsafe extern "C" {
     pub(crate) static mut InterruptHoldoffCount: u32;
 
     pub(crate) fn RegisterXactCallback(callback: extern "C" fn(c_int, *mut c_void), _: *mut c_void);
+    pub(crate) fn ProcessInterrupts();
     pub(crate) fn CreateCommandTag(statement: *mut c_void) -> c_int;
     pub(crate) fn GetCommandTagName(tag: c_int) -> *const c_char;
     pub(crate) fn standard_ProcessUtility(

@@ -212,6 +212,13 @@ impl History {
         ranges
     }
 
+    /// The numbers between `timeline` and the present one that are not part of this history.
+    pub(crate) fn skipped_after(&self, timeline: u32) -> Vec<u32> {
+        let is_own = |number: u32| self.ancestors.iter().any(|own| own.number == number);
+        let between = timeline.saturating_add(1)..self.timeline();
+        between.filter(|number| !is_own(*number)).collect()
+    }
+
     /// The numbers of the earlier timelines that have begun at or after a place.
     pub(crate) fn ancestors_since(&self, place: Lsn) -> Vec<u32> {
         let later = self.ancestors.iter().skip(1);

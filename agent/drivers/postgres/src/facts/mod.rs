@@ -296,6 +296,8 @@ pub(crate) struct Facts {
     pub(crate) has_unreported_losses: bool,
     /// The operator's command that fetches WAL from the archive.
     pub(crate) restore_command: Option<String>,
+    /// The numbers beyond its own timeline's that the archive had when it was last asked.
+    pub(crate) taken_timelines: Vec<u32>,
     /// A new reading of its primary, or why there is none. None if nobody has asked.
     pub(crate) primary: Option<Result<Snapshot, String>>,
     /// The file with its WAL beyond the fork, if that is all it has.

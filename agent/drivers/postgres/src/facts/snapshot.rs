@@ -91,6 +91,9 @@ pub(crate) struct Status {
     pub(crate) in_recovery: bool,
     /// Whether `standby.signal` exists, so that the server would start as a standby.
     pub(crate) starts_fenced: bool,
+    /// Whether the server has [the socket](super::Layout::SIGNAL), which it gets once the upgrade
+    /// of the cluster is finalized.
+    pub(crate) is_finalized: bool,
     /// Whether there is any database or table beyond those of `initdb`.
     pub(crate) has_data: bool,
     /// The SHA-256 of the standby's password file. None if there is no such file.

@@ -13,6 +13,7 @@ mod places;
 mod processes;
 mod recovery;
 mod replace;
+mod reserved;
 mod segment;
 mod signal;
 mod trial;
@@ -206,6 +207,7 @@ fn prepare_start(
     }
     check_has_run(datadir)?;
     make_standby(datadir)?;
+    reserved::remove_last(datadir, access)?;
     segment::complete(datadir, access)?;
     replace::set_starts(datadir, replace::Starts::Allowed)?;
     Ok(Answer::Done)

@@ -18,7 +18,7 @@ use tenure_client::store::{StoreError, WriteAccess};
 
 use super::places::near;
 use super::replace::{Starts, run, set_starts};
-use super::{Lock, SHUTS_DOWN_WITHIN, processes};
+use super::{Lock, SHUTS_DOWN_WITHIN, processes, reserved};
 use crate::facts::Layout;
 
 /// The ending of a directory with links to the server's files.
@@ -30,8 +30,12 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// rewind may need.
 const KEEPS_ALL_WAL: &str = "--wal_keep_size=1000TB";
 
-/// Whether the server waits for more WAL before it opens, and has none beyond this timeline.
+/// Whether the server waits for more WAL before it opens, and has none beyond this timeline. It
+/// also never opens if it looks for a timeline whose number is only reserved.
 pub(super) fn is_stuck(datadir: &Path, timeline: u32) -> bool {
+    if reserved::is_last(datadir) {
+        return is_starting(datadir);
+    }
     let Some(replay) = processes::replay(datadir) else {
         return false;
     };
@@ -61,6 +65,10 @@ fn newest_timeline(datadir: &Path) -> Option<u32> {
 /// again, also if this is interrupted.
 pub(super) fn end(layout: &Layout, access: &WriteAccess) -> Result<(), StoreError> {
     let datadir = &layout.datadir;
+    // The next start removes that reservation, and is all that such a server needs.
+    if reserved::is_last(datadir) {
+        return processes::stop(datadir, None, access).map(drop);
+    }
     let (links, options) = (near(datadir, LINKS), options_of(datadir)?);
     let lock = Lock::of_data(datadir)?;
     set_starts(datadir, Starts::Barred)?;

@@ -50,8 +50,9 @@ pub(super) fn run(
     let mut command = Command::new(layout.bindir.join(program));
     // The agent's environment may have secrets, or settings for libpq.
     command.args(arguments).env_clear().current_dir("/");
-    // The session of `pg_rewind` is idle while that reads the instance's own WAL.
-    command.env("PGOPTIONS", "-c idle_session_timeout=0");
+    // The session of `pg_rewind` is idle while that reads the instance's own WAL. The primary
+    // would take longer to compile the query that lists its files than to run it.
+    command.env("PGOPTIONS", "-c idle_session_timeout=0 -c jit=off");
     command.stdin(lock.file.try_clone()?);
     let ended = command.output().map_err(|why| failed(why.to_string()))?;
     let end = &ended.stderr[ended.stderr.len().saturating_sub(COMPLAINT_BYTES_MAX)..];

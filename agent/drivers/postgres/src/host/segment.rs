@@ -61,12 +61,29 @@ fn complete_in(wal: &Path) -> io::Result<()> {
         return Ok(());
     };
     let pages = || (0..length).step_by(page_size);
-    if pages().all(|at| has_page(&child, at)) || !pages().all(|at| has_page(&parent, at)) {
+    if !pages().all(|at| has_page(&parent, at)) {
+        return Ok(());
+    }
+    // A power cut can tear a page behind its header. A file that the server has closed is whole,
+    // and may have more than a parent that lags.
+    let name = size.file_name(timeline, size.number_of(fork));
+    let has_mark = |mark| wal.join(format!("archive_status/{name}.{mark}")).exists();
+    let is_whole = pages().all(|at| has_page(&child, at))
+        && (has_mark("done")
+            || has_mark("ready")
+            || start_of(&child, length)? == start_of(&parent, length)?);
+    if is_whole {
         return Ok(());
     }
     // What the parent has beyond the fork is no part of the later timeline.
     io::copy(&mut parent.take(length), &mut child)?;
     child.sync_data()
+}
+
+fn start_of(file: &File, length: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; usize::try_from(length).map_err(io::Error::other)?];
+    file.read_exact_at(&mut bytes, 0)?;
+    Ok(bytes)
 }
 
 /// The highest timeline of which there is a segment, and the size of such a file.
@@ -120,7 +137,7 @@ mod tests {
         bytes
     }
 
-    /// The file of the timeline at the end of `history`, after the repair.
+    /// The file of the timeline at the end of `history`, after the repair. A full one is closed.
     fn completed(history: &str, first: &[u8], last: &[u8]) -> Vec<u8> {
         let wal = tempfile::tempdir().unwrap();
         let timeline = u32::try_from(history.lines().count()).unwrap() + 1;
@@ -129,6 +146,11 @@ mod tests {
         fs::write(wal.path().join(history_file(timeline)), history).unwrap();
         fs::write(path_of(1), first).unwrap();
         fs::write(path_of(timeline), last).unwrap();
+        if last.last() != Some(&0) {
+            let marks = wal.path().join("archive_status");
+            fs::create_dir(&marks).unwrap();
+            fs::write(marks.join(size.file_name(timeline, 5) + ".done"), "").unwrap();
+        }
         complete_in(wal.path()).unwrap();
         fs::read(path_of(timeline)).unwrap()
     }
@@ -140,7 +162,14 @@ mod tests {
         with_hole[PAGE..2 * PAGE].fill(0);
         let mut recycled = segment(2, FORK, 7);
         recycled[..PAGE].copy_from_slice(&parent[..PAGE]);
-        for child in [segment(5, 0, 1), segment(5, PAGE, 1), with_hole, recycled] {
+        let torn = segment(5, FORK - 100, 1);
+        for child in [
+            segment(5, 0, 1),
+            segment(5, PAGE, 1),
+            with_hole,
+            recycled,
+            torn,
+        ] {
             assert!(completed(ONE_FORK, &parent, &child) == segment(5, FORK, 1));
         }
     }

@@ -265,8 +265,14 @@ impl Memory {
             .as_ref()
             .filter(|_| !status.in_recovery);
         if let Some(file) = retention.and_then(|retention| retention.archiver_fails_at.as_ref()) {
+            let remedy = match file.ends_with(".history") {
+                true => {
+                    "If the archive has another timeline of that number, move its files away, and take a new backup"
+                }
+                false => "See the server's log",
+            };
             warnings.push(format!(
-                "the archiver fails or hangs at {file}, so a restore would lack the later commits. See the server's log"
+                "the archiver fails or hangs at {file}, so a restore would lack the later commits. {remedy}"
             ));
         }
         if let Some(why) = known.jobs.failure(Job::Rearchive) {

@@ -64,6 +64,7 @@ impl Step {
             | Self::Attach(..)
             | Self::WakeReceiver
             | Self::AskForCopy(_)
+            | Self::AskArchive
             | Self::Slots(_) => None,
         }
     }
@@ -182,6 +183,7 @@ impl Memory {
             | Step::EndReceiver(_)
             | Step::AwaitPromotion
             | Step::EndReaders
+            | Step::AskArchive
             | Step::ResumeReplay
             | Step::Restore(..)
             | Step::EndSenders(_)

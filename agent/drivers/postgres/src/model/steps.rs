@@ -84,6 +84,7 @@ impl Cluster {
             Step::AwaitPromotion => self.let_server_work(world, node),
             Step::Slots(orders) => self.order_slots(world, node, orders),
             Step::EndReaders
+            | Step::AskArchive
             | Step::ResumeReplay
             | Step::Restore(..)
             | Step::PausePooler(_)
@@ -229,6 +230,7 @@ impl Cluster {
             | Step::WritePassfile
             | Step::CompleteSegment
             | Step::EndReceiver(_)
+            | Step::AskArchive
             | Step::Promote(_)
             | Step::AwaitPromotion
             | Step::EndReaders

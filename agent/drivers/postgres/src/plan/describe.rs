@@ -24,6 +24,7 @@ impl fmt::Display for Step {
             Self::Checkpoint => write!(f, "making a checkpoint"),
             Self::EndReceiver(_) => write!(f, "ending the WAL receiver"),
             Self::CompleteSegment => write!(f, "completing the first segment of its timeline"),
+            Self::AskArchive => write!(f, "asking the archive for its timelines"),
             Self::Promote(_) => write!(f, "promoting the server"),
             Self::AwaitPromotion => write!(f, "waiting for the promotion"),
             Self::EndReaders => write!(f, "ending the queries that hold up the replay"),

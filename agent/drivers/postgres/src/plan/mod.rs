@@ -54,6 +54,8 @@ pub(crate) enum Step {
     EndReceiver(u32),
     /// Repairs the first segment of its timeline, if the standby has received only a part of it.
     CompleteSegment,
+    /// Finds out which numbers the archive has given to other timelines.
+    AskArchive,
     Promote(Epoch),
     AwaitPromotion,
     EndReaders,

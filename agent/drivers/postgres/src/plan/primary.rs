@@ -60,7 +60,15 @@ fn promote(
     configure(facts, settings)
         .or_else(|| detach(facts, attempt))
         .or_else(|| put_in_force(known, &list, attempt))
+        .or_else(|| ask_archive(facts, attempt))
         .unwrap_or_else(|| Next::step(StepKind::Role, Step::Promote(goal.epoch)))
+}
+
+/// A restore would follow the other timeline of the same number.
+fn ask_archive(facts: &Facts, attempt: &Attempt<Step>) -> Option<Next<Step>> {
+    let has_archive = facts.own.server.archives && facts.restore_command.is_some();
+    (has_archive && !attempt.taken.contains(&Step::AskArchive))
+        .then(|| Next::step(StepKind::Role, Step::AskArchive))
 }
 
 fn await_promotion(facts: &Facts, attempt: &Attempt<Step>) -> Next<Step> {

@@ -51,14 +51,13 @@ fn start(known: &Known) -> Option<Repair<Step>> {
 }
 
 fn end_recovery(known: &Known) -> Option<Repair<Step>> {
-    let is_due = known.is_slow_to_open && known.jobs.may_begin(Job::EndRecovery);
-    let timeline = known.notes.own_timeline.filter(|_| is_due)?;
-    let step = Step::EndRecovery(timeline);
-    Some(repair(
-        "the server is slow to open",
-        StepKind::Routine,
-        step,
-    ))
+    let is_due = known.is_slow_to_open
+        && known.jobs.may_begin(Job::EndRecovery)
+        && known.notes.replacement.is_none();
+    // No WAL is of timeline 0. A server that has only been a standby may still wait in vain
+    // (`host/reserved.rs`).
+    let step = Step::EndRecovery(known.notes.own_timeline.unwrap_or(0));
+    is_due.then(|| repair("the server is slow to open", StepKind::Routine, step))
 }
 
 /// Replaces the data of a server that does not answer.

@@ -75,9 +75,9 @@ pub(super) fn of_standby(
     // fails over also keeps PostgreSQL from copying the successor's.
     let is_orphan = |slot: &Slot| {
         let needs_primary = slot.is_logical && own.server.major < DECODES_ON_STANDBYS_FROM;
-        known.notes.lost_slots.contains(&slot.name)
-            || needs_primary
-            || (slot.fails_over && !slot.is_synced)
+        let is_lost = known.notes.lost_slots.contains(&slot.name) || needs_primary;
+        // Before the finalize, nobody has accepted that loss, and no receipt names it.
+        (is_lost && own.status.is_finalized) || (slot.fails_over && !slot.is_synced)
     };
     let mut orders = drop_unused(own, |slot| {
         !wanted.contains_key(&slot.name) && (slot.is_of_agent() || is_orphan(slot))

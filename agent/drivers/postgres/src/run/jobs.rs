@@ -124,7 +124,7 @@ async fn end_recovery(
 ) -> Result<(), StoreError> {
     if host.ask(Task::WatchStart(timeline), &access).await? == Answer::Stuck {
         tracing::info!(
-            "the server cannot open as a standby, so the agent ends its recovery in single-user mode"
+            "the server cannot open as a standby, so the agent stops it, and ends its recovery in single-user mode if needed"
         );
         noted.await?;
         host.ask(Task::EndRecovery, &access).await?;
@@ -268,6 +268,7 @@ impl Postgres {
             | Step::Attach(..)
             | Step::WakeReceiver
             | Step::AskForCopy(_)
+            | Step::AskArchive
             | Step::Slots(_) => return None,
         })
     }

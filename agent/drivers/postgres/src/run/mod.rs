@@ -6,6 +6,7 @@ pub(crate) mod probe;
 mod restore;
 mod stop;
 mod tail;
+mod timelines;
 
 use std::time::Duration;
 
@@ -146,6 +147,13 @@ fn parents(facts: &Facts) -> Vec<u32> {
     histories.map(|history| history.timeline()).collect()
 }
 
+/// The numbers that a standby passes over when it follows its primary.
+fn skipped_timelines(facts: &Facts) -> Vec<u32> {
+    let primary = facts.primary.as_ref().and_then(|read| read.as_ref().ok());
+    let own = facts.own.wal.history.timeline();
+    primary.map_or_default(|primary| primary.wal.history.skipped_after(own))
+}
+
 impl Postgres {
     pub(crate) async fn run_step(
         &mut self,
@@ -164,6 +172,11 @@ impl Postgres {
             Step::Depose(former) => self.depose(former, access),
             Step::ReserveSlot(primary) => self.reserve_slot(primary, access).await?,
             Step::AskForCopy(_) => {}
+            Step::AskArchive => {
+                if let Some(facts) = facts {
+                    self.ask_archive(facts, access).await;
+                }
+            }
             Step::Start
             | Step::Restart(_)
             | Step::Restore(..)
@@ -217,6 +230,12 @@ impl Postgres {
                 after_new_list(&self.connector, facts, values, access).await
             }
             Step::Attach(link, _) => {
+                let skipped = skipped_timelines(facts);
+                if !skipped.is_empty() {
+                    connection
+                        .change(&sql::files::reserve(&skipped), access)
+                        .await?;
+                }
                 configure(
                     connection,
                     &plan::changes_for(facts, &self.settings, link),
@@ -231,7 +250,11 @@ impl Postgres {
             }
             Step::StartFenced => vec![sql::start_fenced()],
             Step::EndReceiver(pid) => vec![sql::end_receiver(*pid)],
-            Step::Promote(epoch) => vec![sql::promote(*epoch, &parents(facts))],
+            Step::Promote(epoch) => vec![sql::promote(
+                *epoch,
+                &parents(facts),
+                &facts.taken_timelines,
+            )],
             Step::EndReaders => vec![sql::end_readers()],
             Step::ResumeReplay => vec![sql::resume_replay()],
             Step::EndSenders(pids) => vec![sql::end_senders(pids)],
@@ -251,6 +274,7 @@ impl Postgres {
             | Step::ReserveSlot(_)
             | Step::SaveTail(_)
             | Step::AskForCopy(_)
+            | Step::AskArchive
             | Step::CheckpointPrimary(_)
             | Step::Rewind(..)
             | Step::Fetch(..)

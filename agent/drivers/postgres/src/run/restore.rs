@@ -39,7 +39,9 @@ pub(super) async fn restore(
             .await;
             // The server's message quotes the command, which may have a password.
             fetched.map_err(|_| StoreError::Stalled {
-                what: format!("restore_command has not fetched {name}. See the server's log"),
+                what: format!(
+                    "restore_command has not fetched {name}. The server's log has its output"
+                ),
             })?;
         }
         connection

@@ -2,13 +2,17 @@
 //! a backup would take along.
 
 use std::path::Path;
+use std::time::Duration;
 
 use super::protection::rewrite;
 use super::{Query, Statement, literal, quoted_for_shell, shell};
 use crate::facts::Layout;
+use crate::facts::wal::history_file;
 
 /// The file with the agent's empty `restore_command`, which no backup has.
 const OVERRIDE: &str = "pgsql_tmp/tenure.conf";
+/// PostgreSQL uses the same name, and removes the file at the end of a recovery.
+const FETCHED_HISTORY: &str = "pg_wal/RECOVERYHISTORY";
 /// The key of the advisory lock that a rewind holds at its source. It spells "tenuresg".
 const SIGNAL_LOCK: &str = "x'74656e7572657367'::bigint";
 
@@ -76,19 +80,58 @@ pub(crate) fn tablespaces() -> Query {
     Query(text.to_owned())
 }
 
+/// The operator's `restore_command` for one file, as one word for the shell.
+fn restoring(command: &str, name: &str, path: &str) -> String {
+    let filled = |part: &str| {
+        part.replace("%f", name)
+            .replace("%r", name)
+            .replace("%p", path)
+    };
+    quoted_for_shell(&Vec::from_iter(command.split("%%").map(filled)).join("%"))
+}
+
+/// Runs a command that may have a password, which neither the statistics nor the log must show.
+fn shell_in_secret(command: &str) -> Statement {
+    Statement(format!(
+        "SET LOCAL pg_stat_statements.track_utility = off; SET LOCAL log_min_messages = panic; {}",
+        shell(command)
+    ))
+}
+
 /// Puts a segment from the archive into `pg_wal`, with the operator's `restore_command`.
 pub(crate) fn restore(command: &str, segment: &str) -> Statement {
     const ARRIVING: &str = "pg_wal/RECOVERYXLOG";
-    let filled = |part: &str| {
-        part.replace("%f", segment)
-            .replace("%r", segment)
-            .replace("%p", ARRIVING)
-    };
-    let command = Vec::from_iter(command.split("%%").map(filled)).join("%");
-    Statement(shell(&format!(
+    shell_in_secret(&format!(
         "rm -f {ARRIVING} && sh -c {} && sync {ARRIVING} && : > pg_wal/archive_status/{segment}.done && mv {ARRIVING} pg_wal/{segment}",
-        quoted_for_shell(&command)
-    )))
+        restoring(command, segment, ARRIVING)
+    ))
+}
+
+/// Fetches a timeline's history file, if the archive has it. The command is killed after `within`.
+pub(crate) fn fetch_history(command: &str, timeline: u32, within: Duration) -> Statement {
+    let command = restoring(command, &history_file(timeline), FETCHED_HISTORY);
+    shell_in_secret(&format!(
+        "rm -f {FETCHED_HISTORY}; timeout -s KILL {} sh -c {command} || rm -f {FETCHED_HISTORY}",
+        within.as_secs()
+    ))
+}
+
+/// The commands that leave an empty history file for each of these timelines that has none.
+pub(super) fn reserving(timelines: &[u32]) -> impl Iterator<Item = String> {
+    let reserve = |timeline: &u32| format!(": >> pg_wal/{}", history_file(*timeline));
+    timelines.iter().map(reserve)
+}
+
+/// Keeps a standby from fetching the history files of timelines that its primary has skipped. The
+/// primary may lack one, and with `archive_mode = always` the standby would archive an empty one.
+pub(crate) fn reserve(timelines: &[u32]) -> Statement {
+    Statement(shell(&Vec::from_iter(reserving(timelines)).join(" && ")))
+}
+
+pub(crate) fn has_fetched_history() -> Query {
+    Query(format!(
+        "SELECT ((pg_stat_file('{FETCHED_HISTORY}', true)).size IS NOT NULL)::text"
+    ))
 }
 
 /// Returns null once the server is no standby any more.

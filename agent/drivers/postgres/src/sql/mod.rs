@@ -139,6 +139,7 @@ pub(crate) fn status() -> Query {
         "SELECT json_build_object(
         'in_recovery', pg_is_in_recovery(),
         'starts_fenced', (pg_stat_file('standby.signal', true)).size IS NOT NULL,
+        'is_finalized', (pg_stat_file('{socket}', true)).size IS NOT NULL,
         'has_data', EXISTS (SELECT FROM pg_database WHERE oid >= 16384 AND datname <> 'postgres')
             OR (SELECT max(oid) FROM pg_class) >= 16384,
         'passfile', encode(sha256(pg_read_binary_file(
@@ -176,13 +177,15 @@ pub(crate) fn status() -> Query {
         'timeline', CASE WHEN NOT pg_is_in_recovery()
             THEN ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::bigint END)::text",
         passfile = Layout::PASSFILE,
+        socket = Layout::SIGNAL,
         values = values(),
     ))
 }
 
 /// The end of a standby's WAL while it does not stream. No function names the timeline of that
 /// WAL, and a standby also fetches the history files of timelines that it cannot follow. So this
-/// takes the latest timeline of which it has a segment, before and after the LSNs are read.
+/// takes the latest timeline of which it has a segment, before and after the LSNs are read. An
+/// empty history file only reserves a number.
 pub(crate) fn wal_end() -> Query {
     let timeline = "(SELECT greatest(('x' || max(left(name, 8) COLLATE \"C\"))::bit(32)::bigint,
             (SELECT timeline_id FROM pg_control_checkpoint()))
@@ -195,7 +198,8 @@ pub(crate) fn wal_end() -> Query {
         'replayed', pg_last_wal_replay_lsn(),
         'timeline_after', {timeline},
         'newest_history', (SELECT ('x' || max(left(name, 8) COLLATE \"C\"))::bit(32)::bigint
-            FROM pg_ls_dir('pg_wal') name WHERE name ~ '^[0-9A-F]{{8}}[.]history$'))::text"
+            FROM pg_ls_dir('pg_wal') name WHERE CASE WHEN name ~ '^[0-9A-F]{{8}}[.]history$'
+                THEN (pg_stat_file('pg_wal/' || name, true)).size > 0 END))::text"
     ))
 }
 
@@ -438,8 +442,9 @@ fn shell(command: &str) -> String {
     format!("COPY (SELECT WHERE false) TO PROGRAM {}", literal(command))
 }
 
-/// Names the next timeline and begins it. `parents` are the timelines from which it may branch off.
-pub(crate) fn promote(epoch: Epoch, parents: &[u32]) -> Statement {
+/// Names the next timeline and begins it. `parents` are the timelines from which it may branch off,
+/// and it gets none of the numbers that are `taken` (`run/timelines.rs`).
+pub(crate) fn promote(epoch: Epoch, parents: &[u32], taken: &[u32]) -> Statement {
     let append = |parent: &u32| {
         format!(
             "echo '{}' >> pg_wal/{}",
@@ -447,7 +452,8 @@ pub(crate) fn promote(epoch: Epoch, parents: &[u32]) -> Statement {
             history_file(*parent)
         )
     };
-    let naming = shell(&Vec::from_iter(parents.iter().map(append)).join(" && "));
+    let commands = parents.iter().map(append).chain(files::reserving(taken));
+    let naming = shell(&Vec::from_iter(commands).join(" && "));
     // With `true`, the function would look only every 100 ms.
     Statement(format!("{naming}; SELECT pg_promote(false)"))
 }
