@@ -22,6 +22,9 @@ guest() {
     mount -t devpts -o newinstance,ptmxmode=666 devpts dev/pts
     ln -s pts/ptmx dev/ptmx
     mount --bind -o ro "$top/packages" mnt
+    # All machines share this, as they would a repository of backups.
+    mkdir -p "$top/shared" srv/shared
+    mount --bind "$top/shared" srv/shared
     # Each part enables the databases that it needs.
     [ -e ../booted ] || find etc/systemd/system/*.wants -regextype egrep \
         -regex '.*/(redis|mariadb|postgresql|keepalived|etcd|patroni|prometheus)[^/]*' -delete

@@ -122,6 +122,16 @@ END
     report 'slow start of a replica' "$(on 1 'tenure status --wait' | sed -n 1p)" '^OK'
 }
 
+restart_service() {
+    local old
+    old=$(for n in 1 2 3; do processes $n "$unit"; done)
+    start_writer "$(primary)"
+    on 1 "tenure service restart $service"
+    stop_writer
+    report 'restart of all instances' \
+        "$(for n in 1 2 3; do processes $n "$unit"; done | paste - <(echo "$old") | awk '$1 != $2' | wc -l) new processes, $counts" '^3 .* 0 lost'
+}
+
 reboot_each() {
     start_writer "$(primary)"
     for n in 1 2 3; do
