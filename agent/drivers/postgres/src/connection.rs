@@ -32,7 +32,7 @@ use crate::sql::{self, Query, Statement, protection};
 const VERSIONS: std::ops::RangeInclusive<u32> = 15..=19;
 /// The files of PostgreSQL's source that refuse a login for want of a right. Unlike the message,
 /// their names do not depend on the server's language.
-const RIGHTS_CHECKED_IN: [&str; 4] = ["postinit.c", "miscinit.c", "guc.c", "guc_funcs.c"];
+const RIGHTS_CHECKED_IN: [&str; 2] = ["postinit.c", "miscinit.c"];
 /// The message with which a client asks for TLS.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xD2, 0x16, 0x2F];
 /// How long a statement may take. `ALTER SYSTEM` syncs a file and its directory.
@@ -65,6 +65,10 @@ impl From<tokio_postgres::Error> for Error {
             "57P03" => Self::NotOpen(message),
             "28000" | "28P01" | "3D000" => denied(Denial::Login(message)),
             "53300" => denied(Denial::Full(message)),
+            // Only a superuser may choose the settings with which the agent logs in.
+            "42501" if !is_error && matches!(said.file(), Some("guc.c" | "guc_funcs.c")) => {
+                denied(Denial::Rights(format!("it is not a superuser; {message}")))
+            }
             // A login also fails with this code if the server cannot open one of its own files.
             "42501" if is_error || RIGHTS_CHECKED_IN.contains(&said.file().unwrap_or_default()) => {
                 denied(Denial::Rights(message))

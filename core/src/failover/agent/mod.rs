@@ -229,7 +229,9 @@ impl Agent {
                 }
             }
             AgentInput::LeaseLapsed(service) => {
-                if let Some(instance) = self.instances.get_mut(&service) {
+                // A database never sees its lease, so it goes on under the renewal.
+                let instance = self.instances.get_mut(&service);
+                if let Some(instance) = instance.filter(|one| !one.report.seen.facts.is_database) {
                     instance.lease.until = Moment(0);
                     instance.lease.pledges.end();
                 }

@@ -1,6 +1,7 @@
 //! An agent waits a moment before it fences a database: after its absence, and for a late pledge.
 
 use super::member::{Bench, primary, proof, requests, running, standby};
+use crate::failover::world::service;
 use tenure_core::failover::agent::{AgentInput, AgentOutput, LATE_PLEDGES_WITHIN};
 use tenure_core::failover::store::{Acks, Observed, StoreRequest};
 use tenure_core::failover::{DesiredRole, Directive, PledgeAnswer};
@@ -116,6 +117,9 @@ fn missing_a_pledge() -> Bench {
 #[test]
 fn a_late_pledge_ends_no_session() {
     let mut bench = missing_a_pledge();
+    assert!(!answering(&mut bench, 200, GIVEN));
+    // The runner says so whenever a renewal comes after the end.
+    assert!(!fences(&bench.tell(AgentInput::LeaseLapsed(service()))));
     assert!(!answering(&mut bench, 10_000, GIVEN));
     assert_eq!(bench.believes(), Some(1));
 }
