@@ -14,7 +14,8 @@ use tenure_client::{
     Error,
     ops::{Ops, OpsErrorKind, PatchTurn},
 };
-use tenure_core::records::{Discard, NodeRef};
+use tenure_core::records::{Discard, InstanceRole, NodeRef};
+use tenure_core::state::RecordKind;
 use tenure_core::values::{Note, ServerId};
 use tenure_host::file_lock::FileLock;
 use tokio::{
@@ -28,6 +29,9 @@ const ASK_EVERY: Duration = Duration::from_millis(500);
 /// How long the lock must stay free before a machine with a primary takes it. The others ask
 /// several times meanwhile, so each primary moves only once, and to a machine that is patched.
 const OTHERS_GET: Duration = Duration::from_secs(3);
+/// How long the command waits for former primaries to follow. A fence may restart the database, and
+/// a PostgreSQL that systemd stops while its unit is starting can hang.
+const FOLLOWS_WITHIN: Duration = Duration::from_secs(20);
 /// The default of `--deadline`. The last machine waits for all the others.
 const WAIT_FOR: Duration = Duration::from_secs(4 * 3_600);
 
@@ -75,6 +79,8 @@ struct Patch<'a> {
     took_lock: bool,
     /// Since when no node has been seen to have the lock.
     free_since: Instant,
+    /// When this run first found that its command may begin.
+    ready_since: Option<Instant>,
 }
 
 pub(super) async fn run(args: PatchArgs, context: &Context) -> Result<Exit, CommandError> {
@@ -95,6 +101,7 @@ pub(super) async fn run(args: PatchArgs, context: &Context) -> Result<Exit, Comm
         said: String::new(),
         took_lock: false,
         free_since: Instant::now(),
+        ready_since: None,
     };
     let mut signals = Signals::new()?;
     let turn = tokio::select! {
@@ -123,9 +130,29 @@ impl Patch<'_> {
                 return Ok(PatchTurn::Waiting(why.to_owned()));
             }
         }
-        self.ops
-            .advance_patch(&self.node, self.server, reason)
-            .await
+        let advancing = self.ops.advance_patch(&self.node, self.server, reason);
+        let turn = advancing.await?;
+        if matches!(turn, PatchTurn::Ready)
+            && self.took_lock
+            && self.ready_since.get_or_insert_with(Instant::now).elapsed() < FOLLOWS_WITHIN
+            && !self.databases_follow().await?
+        {
+            let why = format!("A database on {} has yet to follow its primary.", self.node);
+            return Ok(PatchTurn::Preparing(why));
+        }
+        Ok(turn)
+    }
+
+    async fn databases_follow(&self) -> Result<bool, Error> {
+        let kinds = [RecordKind::Node, RecordKind::Service, RecordKind::Instance];
+        let state = self.ops.state(&kinds, &[]).await?;
+        let own = state.find_node(&self.node).map(|record| record.id);
+        let all = state
+            .services()
+            .keys()
+            .flat_map(|name| state.instances(name));
+        let mut databases = all.filter(|one| Some(one.node) == own && one.report.facts.is_database);
+        Ok(databases.all(|one| matches!(one.report.role, Some((InstanceRole::Replica, _)))))
     }
 
     async fn await_turn(&mut self, reason: &Note, discard: Discard) -> Result<(), CommandError> {

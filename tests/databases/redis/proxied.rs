@@ -230,8 +230,11 @@ async fn a_waiting_worker_is_moved_only_if_the_old_primary_says_that_it_got_no_j
         let old = deployment.address(primary);
         let granted = link::ask::<()>(old, &["ACL", "SETUSER", "default", right]).await;
         granted.expect("a rule");
-        let mut waiting = worker(address, old, "jobs", 1).await;
         deployment.guarded().await;
+        // Before its first barrier, a new proxy would not hear of the switchover.
+        let write = async || ask(address.port(), &["SET", "ready", "1"]).await.ok();
+        eventually("a confirmed write", write).await;
+        let mut waiting = worker(address, old, "jobs", 1).await;
         deployment.switchover(None).await.expect("moved");
         deployment.whole().await;
         let pushed = ask(address.port(), &["LPUSH", "jobs", "job"]).await;
