@@ -310,16 +310,19 @@ impl Home {
     }
 }
 
+/// How the name of each drop-in begins that an adoption writes.
+pub const DROP_IN_PREFIX: &str = "tenure-adopt-";
+
 fn drop_in_name(service: &ServiceName) -> String {
-    format!("tenure-adopt-{service}.conf")
+    format!("{DROP_IN_PREFIX}{service}.conf")
 }
 
 fn tls_drop_in_name(service: &ServiceName) -> String {
-    format!("tenure-adopt-{service}.tls.conf")
+    format!("{DROP_IN_PREFIX}{service}.tls.conf")
 }
 
 fn network_drop_in_name(service: &ServiceName) -> String {
-    format!("tenure-adopt-{service}.network.conf")
+    format!("{DROP_IN_PREFIX}{service}.network.conf")
 }
 
 /// A file of a service in the directory of the configuration.

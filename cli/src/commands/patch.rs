@@ -7,6 +7,7 @@ use crate::{
     exit::{CommandError, Exit},
     home::Home,
     output::remark,
+    units::DROP_IN_PREFIX,
 };
 use clap::Args;
 use std::{ffi::OsString, fs::File, path::Path, time::Duration};
@@ -135,7 +136,7 @@ impl Patch<'_> {
         if matches!(turn, PatchTurn::Ready)
             && self.took_lock
             && self.ready_since.get_or_insert_with(Instant::now).elapsed() < FOLLOWS_WITHIN
-            && !self.databases_follow().await?
+            && (!self.databases_follow().await? || is_database_starting().await)
         {
             let why = format!("A database on {} has yet to follow its primary.", self.node);
             return Ok(PatchTurn::Preparing(why));
@@ -296,14 +297,6 @@ async fn is_reboot_due() -> bool {
 
 /// Whether systemd is stopping the machine, or has been asked to.
 async fn is_shutting_down() -> bool {
-    let prints = async |line: &str, word: &str| {
-        let mut words = line.split(' ');
-        let output = Command::new(words.next().unwrap_or_default())
-            .args(words)
-            .output()
-            .await;
-        output.is_ok_and(|output| String::from_utf8_lossy(&output.stdout).contains(word))
-    };
     // logind holds a shutdown back while a program asks for a delay, as unattended-upgrades does.
     let delayed = "busctl --timeout=5 get-property org.freedesktop.login1 /org/freedesktop/login1 org.freedesktop.login1.Manager \
         PreparingForShutdown";
@@ -331,4 +324,19 @@ impl Signals {
             _ = hangup.recv() => {}
         }
     }
+}
+
+/// A database's unit is still starting for a moment after the database has opened.
+async fn is_database_starting() -> bool {
+    let drop_ins = "systemctl show --state=activating --property=DropInPaths *.service";
+    prints(drop_ins, DROP_IN_PREFIX).await
+}
+
+async fn prints(line: &str, word: &str) -> bool {
+    let mut words = line.split(' ');
+    let output = Command::new(words.next().unwrap_or_default())
+        .args(words)
+        .output()
+        .await;
+    output.is_ok_and(|output| String::from_utf8_lossy(&output.stdout).contains(word))
 }
