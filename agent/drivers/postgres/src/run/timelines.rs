@@ -50,7 +50,7 @@ impl Postgres {
             Ok(()) => self.own = Some(own),
             // The server's message quotes the command, which may have a password.
             Err(_) => tracing::warn!(
-                within = ?ANSWERS_WITHIN,
+                within_ms = ANSWERS_WITHIN.as_millis(),
                 "restore_command has not shown in time which timelines the archive has, so the promotion goes on \
                  without that. Check that the next base backup restores"
             ),
