@@ -93,7 +93,7 @@ struct Primary {
     /// The replacements of which it has heard. For any other, it asks the former machine.
     replaced: Set<Node>,
     /// The members whose present incarnation it has not heard of.
-    strangers: Set<Node>,
+    rebooted: Set<Node>,
     /// Whether it has confirmed a fence, and has had no grant since.
     is_idle: bool,
     pledges: Arc<Pledges>,
@@ -115,7 +115,7 @@ struct Grant {
     replicas: Set<Node>,
     replaced: Set<Node>,
     /// The nodes that have booted since it was sent.
-    strangers: Set<Node>,
+    rebooted: Set<Node>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -227,7 +227,7 @@ impl Model for Leases {
                 lease: LEASE,
                 pledgers: members - Set::of(Node::A),
                 replaced: Set::EMPTY,
-                strangers: Set::EMPTY,
+                rebooted: Set::EMPTY,
                 is_idle: false,
                 pledges: Arc::default(),
             },

@@ -264,7 +264,7 @@ impl Leases {
             lease: state.lease,
             replicas: state.log.replicas(),
             replaced: state.replaced,
-            strangers: Set::EMPTY,
+            rebooted: Set::EMPTY,
         });
     }
 
@@ -282,7 +282,7 @@ impl Leases {
             pledges.on_new_member();
         }
         pledges.on_lease(until);
-        (primary.replaced, primary.strangers) = (grant.replaced, grant.strangers);
+        (primary.replaced, primary.rebooted) = (grant.replaced, grant.rebooted);
         primary.is_idle = false;
         primary.leased_until = primary.leased_until.max(until);
         (primary.lease, primary.pledgers) = (grant.lease, grant.replicas);
@@ -315,7 +315,7 @@ impl Leases {
             *until = self.granter_until(state.now, round.lasting).max(*until);
         }
         let request = round.sent.into();
-        let is_known = !is_bound || !state.primary.strangers.has(node);
+        let is_known = !is_bound || !state.primary.rebooted.has(node);
         let counts = state.first_may_write() || is_known || self.rules.lack(Rule::LatePledgeIsVoid);
         Arc::make_mut(&mut state.primary.pledges).answered(request, id(node), counts);
     }
@@ -365,9 +365,9 @@ impl Leases {
             refuses: false,
         };
         let booted = Set::of(node);
-        state.primary.strangers = state.primary.strangers | booted;
+        state.primary.rebooted = state.primary.rebooted | booted;
         if let Some(grant) = &mut state.grant {
-            grant.strangers = grant.strangers | booted;
+            grant.rebooted = grant.rebooted | booted;
         }
         state.events += 1;
     }
