@@ -138,6 +138,8 @@ impl Memory {
             .for_each(|job| self.known.jobs.begin(job));
         let (notes, process) = (&mut self.known.notes, &mut self.process);
         match step {
+            // The agent would otherwise start a slow standby again that an operator has stopped.
+            Step::EndRecovery(0) => {}
             Step::Stop | Step::Restart(_) | Step::EndRecovery(_) => notes.is_start_due = true,
             Step::Start => {
                 if let Some(Replacement::Written { starts, .. }) = &mut notes.replacement {
