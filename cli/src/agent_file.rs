@@ -129,6 +129,12 @@ impl AgentFile {
         });
     }
 
+    /// Makes the agent read a service's password from this file, and from nowhere else.
+    pub fn set_password_file(&mut self, service: &ServiceName, file: &Path) {
+        self.change_settings(service, |settings| drop(settings.remove("password")));
+        self.set_setting(service, "password_file", file.display().to_string().into());
+    }
+
     fn change_settings(&mut self, service: &ServiceName, change: impl FnOnce(&mut dyn TableLike)) {
         self.change_tables("services", |all| {
             let own = all

@@ -38,8 +38,8 @@ pub struct MachinePart {
 pub enum AgentAccount {
     /// The agent logs in as the applications do, which may need no password.
     Existing {
-        /// Reads the passwords in the database's usual configuration files.
-        passwords: fn() -> Vec<String>,
+        /// Reads the passwords that the configuration files have for the database on a port.
+        passwords: fn(u16) -> Vec<String>,
     },
     /// The account is made at the adoption, with a password that the operator chooses.
     Created {

@@ -47,7 +47,7 @@ On a server's machine, the command adds the service too. Once all instances are 
 service on the one that the others replicate from, or that alone has data. Until then nothing changes
 in how the databases run or restart.
 
-The password of Redis is read from its usual configuration file. For the other databases, choose a
+The password of Redis is read from its configuration in /etc. For the other databases, choose a
 password for the agent's account, the same on each node, and pass it with --password-file.
 
 A process gets no password unless it belongs to root, to you, or to the database's usual user, such
@@ -107,6 +107,8 @@ struct Store {
     user: Option<u32>,
     /// The password that works, or else the first that was tried.
     password: Option<String>,
+    /// Whether that password is another than the agent's settings lead to.
+    is_password_new: bool,
     tools: Box<dyn OperatorTools>,
     found: Inspection,
 }
@@ -330,12 +332,8 @@ async fn one(
                 &store.address.to_string(),
             );
         }
-        if !is_listed && store.password.is_some() {
-            file.add_setting(
-                &store.service,
-                "password_file",
-                saved.display().to_string().into(),
-            );
+        if store.password.is_some() && (!is_listed || store.is_password_new) {
+            file.set_password_file(&store.service, &saved);
         }
         machine::add_tls(&store, &args.options, &mut file, setup)?;
         if !args.options.no_proxy {
@@ -418,19 +416,19 @@ async fn log_in(
             .tools()
             .map_err(CommandError::invalid)?
             .remove(service);
-        logins.extend(own.map(|tools| (tools, saved.clone())));
+        logins.extend(own.map(|tools| (tools, saved.clone(), false)));
     } else if listed.is_none() && config.services().any(|configured| configured.0 == service) {
         return Ok(Err(format!(
             "agent.toml already has another instance of {service}. Adopt this one under another name, with --port and \
              --service"
         )));
     }
-    // A password that this command has saved earlier may have changed since.
-    if listed.is_none() || saved.is_some() || !tls.is_empty() {
+    // The password may have changed since an earlier adoption, or there may have been none.
+    if listed.is_none() || saved.is_some() || given.is_some() || !tls.is_empty() {
         let mut known = Vec::from_iter(given.into_iter().chain(saved).map(Some));
         if let AgentAccount::Existing { passwords } = database.machine.account {
             known.extend(
-                passwords()
+                passwords(address.port())
                     .into_iter()
                     .map(Some)
                     .chain((listed.is_none() || !tls.is_empty()).then_some(None)),
@@ -448,11 +446,11 @@ async fn log_in(
             {
                 return Ok(Err(why.to_string()));
             }
-            logins.extend(tools.ok().flatten().map(|tools| (tools, password)));
+            logins.extend(tools.ok().flatten().map(|tools| (tools, password, true)));
         }
     }
     let mut first = None;
-    for (mut tools, password) in logins {
+    for (mut tools, password, is_password_new) in logins {
         let found = tools.inspect(None).await;
         let store = Store {
             service: service.clone(),
@@ -460,6 +458,7 @@ async fn log_in(
             address,
             user,
             password,
+            is_password_new,
             tools,
             found,
         };

@@ -85,6 +85,7 @@ use run::relink;
 use settings::Settings;
 pub use tools::manual::settings_table;
 pub use tools::sentinels::{AskSentinelError, SentinelView, ask_sentinel};
+pub use tools::words::configuration_words;
 
 /// The driver `redis`, for [`AgentConfig::with_stores`](tenure_agent::AgentConfig::with_stores).
 pub const KIND: DriverKind = DriverKind {

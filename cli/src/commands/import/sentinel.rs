@@ -53,7 +53,7 @@ pub(super) enum ParseError {
 /// What is wrong with one line.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LineError {
-    #[error("a quote is not closed")]
+    #[error("a quote is not closed, or no space follows it")]
     OpenQuote,
     #[error("the name {0:?} must be unique, in ASCII and without spaces")]
     Name(String),
@@ -73,13 +73,11 @@ pub(super) fn parse(text: &str, host: Option<&str>) -> Result<Setup, ParseError>
     let mut setup = Setup::default();
     let mut lines = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
-        if !line.trim_start().starts_with('#') {
-            let words = words(line).ok_or(ParseError::Line {
-                number,
-                why: LineError::OpenQuote,
-            })?;
-            lines.push((number, words));
-        }
+        let words = words(line).ok_or(ParseError::Line {
+            number,
+            why: LineError::OpenQuote,
+        })?;
+        lines.push((number, words));
     }
     // Sentinel accepts the settings of a primary before its `monitor` line.
     lines.sort_by_key(|(_, words)| words.get(1).is_none_or(|word| word != "monitor"));
@@ -218,28 +216,14 @@ fn endpoint(host: &str, port: &str) -> Result<Endpoint, TextError> {
     Endpoint::new(&text)
 }
 
-/// Splits a line at spaces outside of quotes. The name of the setting becomes lower case.
+/// Splits a line. The name of the setting becomes lower case.
 fn words(line: &str) -> Option<Vec<String>> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
-    let mut letters = line.chars();
-    while let Some(letter) = letters.next() {
-        match (quote, letter) {
-            (None, ' ' | '\t') => words.extend(word.take()),
-            (None, '"' | '\'') => {
-                quote = Some(letter);
-                word.get_or_insert_default();
-            }
-            (Some(open), _) if open == letter => quote = None,
-            (Some('"'), '\\') => word.get_or_insert_default().push(letters.next()?),
-            _ => word.get_or_insert_default().push(letter),
-        }
-    }
-    words.extend(word);
+    let mut words = tenure_redis::configuration_words(line)?;
     let is_long = words
         .first()
         .is_some_and(|word| word.eq_ignore_ascii_case("sentinel"));
     for word in words.iter_mut().take(1 + usize::from(is_long)) {
         word.make_ascii_lowercase();
     }
-    quote.is_none().then_some(words)
+    Some(words)
 }

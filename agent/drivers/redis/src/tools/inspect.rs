@@ -25,6 +25,8 @@ const SINCE_7: &str = "+function|kill";
 /// Redis refuses a pattern for a user that has all keys or channels. So each is a statement of its
 /// own.
 const PATTERNS: [&str; 2] = ["~tenure:probe:*", "&tenure:probe:* &"];
+const GIVE_PASSWORD: &str =
+    "Put the right one into a file, and run `tenure adopt --password-file FILE`";
 const OLDEST: (u32, u32) = (6, 2);
 /// Longer than the agent waits. A busy moment is no reason to call a store unreachable.
 pub(crate) const WITHIN: Duration = Duration::from_secs(2);
@@ -42,10 +44,8 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
         Err(error) => return unreadable(connector.explained(error).await).into(),
     };
     if answers.has("NOAUTH") || answers.has("DENIED") {
-        return InspectionFinding::critical(
-            "Redis requires a password. Give the agent its password in a file",
-        )
-        .into();
+        let what = format!("Redis requires a password, and none is known. {GIVE_PASSWORD}");
+        return InspectionFinding::critical(what).into();
     }
     let info = answers.text(RIGHTS_TRIED).unwrap_or_default();
     let process = Process::read(&info);
@@ -216,6 +216,9 @@ fn of_info(info: &str, process: &Process, release: (u32, u32)) -> Vec<Inspection
 
 fn unreadable(error: ConnectionError) -> InspectionFinding {
     InspectionFinding::critical(match error {
+        ConnectionError::Denied(Denial::Login(ref why)) if is_about_password(why) => {
+            format!("Redis refuses the password ({why}). {GIVE_PASSWORD}")
+        }
         ConnectionError::Denied(Denial::Login(_)) => error.to_string(),
         ConnectionError::Refused
         | ConnectionError::Unreachable(_)
@@ -228,6 +231,10 @@ fn unreadable(error: ConnectionError) -> InspectionFinding {
             )
         }
     })
+}
+
+fn is_about_password(refusal: &str) -> bool {
+    refusal.contains("WRONGPASS") || refusal.to_lowercase().contains("password")
 }
 
 /// Redis does not replicate its users. Only instances of one version print the same rights alike.

@@ -4,9 +4,11 @@
 mod inspect;
 pub(crate) mod machine;
 pub(crate) mod manual;
+mod passwords;
 mod profile;
 mod release;
 pub(crate) mod sentinels;
+pub(crate) mod words;
 
 use std::time::Duration;
 
