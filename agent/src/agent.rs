@@ -183,7 +183,11 @@ impl Startup {
         for (service, tools) in std::mem::take(&mut self.tools) {
             let (faults, found) = watch::channel(Vec::new());
             let barrier = watch::Sender::default();
-            let (comparer, comparisons) = vouch::comparisons(barrier.subscribe());
+            let ties = self
+                .drivers
+                .get(&service)
+                .map_or_default(|driver| driver.ties.clone());
+            let (comparer, comparisons) = vouch::comparisons(barrier.subscribe(), ties.gatekeeper);
             comparers.insert(service.clone(), comparer);
             let audit = Audit {
                 service,
@@ -192,6 +196,7 @@ impl Startup {
                 tools,
                 faults,
                 barrier,
+                fellows: ties.fellows,
                 leaving: self.leaving.clone(),
             };
             tasks.spawn(audit.run(client.clone(), comparisons));

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::driver::{
-    BarrierOffer, FenceStage, InspectionFinding, OperatorTools, Profile, ProtectionStage,
+    BarrierOffer, Fellows, FenceStage, InspectionFinding, OperatorTools, Profile, ProtectionStage,
 };
 use crate::vouch::Comparisons;
 
@@ -39,6 +39,8 @@ pub(crate) struct Audit {
     pub(crate) faults: watch::Sender<Vec<Fault>>,
     /// What the proxies hear with each voucher.
     pub(crate) barrier: watch::Sender<BarrierOffer>,
+    /// What the driver hears of the other instances.
+    pub(crate) fellows: watch::Sender<Fellows>,
     /// The audit follows the service's records anyway, so it also notes an order to leave.
     pub(crate) leaving: watch::Sender<BTreeSet<ServiceName>>,
 }
@@ -118,6 +120,9 @@ impl Audit {
             let mut mirror = client.mirror(&filter);
             while let Ok(records) = mirror.next().await {
                 others.send_replace(self.others(records));
+                let is_finalized = others.borrow().is_finalized;
+                self.fellows
+                    .send_replace(Fellows::of(self.node, records, is_finalized));
                 let now = others.borrow().fence_duty;
                 stage.send_if_modified(|before| std::mem::replace(before, now) != now);
                 let is_order = |record: &Record| matches!(record, Record::Pause(record) if record.leaving() == Some(&self.service));

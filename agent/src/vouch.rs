@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::driver::OperatorTools;
+use crate::driver::clients::Gatekeeper;
 use crate::driver::net::{ConnectionError, Denial};
 
 /// How many questions about the primary may wait. Further proxies have to ask again.
@@ -28,14 +29,23 @@ pub(crate) struct Comparer {
     questions: mpsc::Sender<Question>,
     /// What that task has found that the instance's proxies need.
     barrier: watch::Receiver<BarrierOffer>,
+    gatekeeper: Gatekeeper,
 }
 
 /// The questions that wait for that task.
 pub(crate) struct Comparisons(mpsc::Receiver<Question>);
 
-pub(crate) fn comparisons(barrier: watch::Receiver<BarrierOffer>) -> (Comparer, Comparisons) {
+pub(crate) fn comparisons(
+    barrier: watch::Receiver<BarrierOffer>,
+    gatekeeper: Gatekeeper,
+) -> (Comparer, Comparisons) {
     let (questions, asked) = mpsc::channel(WAITING_MAX);
-    (Comparer { questions, barrier }, Comparisons(asked))
+    let comparer = Comparer {
+        questions,
+        barrier,
+        gatekeeper,
+    };
+    (comparer, Comparisons(asked))
 }
 
 impl Comparer {
@@ -98,8 +108,11 @@ pub(crate) fn voucher(
         let witness = witness.clone();
         Box::pin(async move {
             let comparer = witness.comparers.get(&request.service);
+            let gate = comparer.zip(request.gate);
             let evidence = witness.testify(request).await;
             VouchAnswer {
+                gate: gate
+                    .and_then(|(comparer, report)| comparer.gatekeeper.order_for(report.proxy)),
                 evidence: evidence.unwrap_or(DataEvidence::Unknown),
                 barrier: comparer.map_or_default(|comparer| comparer.barrier.borrow().clone()),
             }
@@ -116,7 +129,17 @@ impl Witness {
         }
         // So the proxy hears of an exit at once, before another process can have the address.
         let news = seen.wait_for(|seen| Some(seen.of_own(request.data)) != request.known);
-        drop(timeout(HELD_FOR, news).await);
+        let order = async {
+            let (comparer, report) = self.comparers.get(&request.service).zip(request.gate)?;
+            comparer.gatekeeper.hear(report).await;
+            Some(())
+        };
+        tokio::select! {
+            // The gatekeeper must hear the report even if there is news already.
+            biased;
+            Some(()) = order => {}
+            () = async { drop(timeout(HELD_FOR, news).await) } => {}
+        }
         let latest = *seen.borrow();
         Some(latest.of_own(request.data))
     }

@@ -73,7 +73,8 @@ fn role_after(request: &StoreRequest) -> Option<Observed> {
         StoreRequest::Reach { .. }
         | StoreRequest::Probe(_)
         | StoreRequest::Rebuild(_)
-        | StoreRequest::Restart => None,
+        | StoreRequest::Restart
+        | StoreRequest::Verify => None,
     }
 }
 

@@ -2,9 +2,11 @@
 //! for a while. The same port takes the calls of servers that have no session with the agent,
 //! and the questions of proxies.
 
+mod gate;
 mod pool;
 mod vouch;
 
+pub use gate::{GateOrder, GateReport};
 pub use vouch::{
     BarrierOffer, HELD_FOR, LentLogin, VouchAnswer, VouchRequest, Voucher, VoucherSlot,
 };

@@ -57,6 +57,7 @@ requests! {
     admin.status(StatusRequest) -> StatusResponse;
     admin.switchover(SwitchoverRequest) -> MovedResponse;
     admin.transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse;
+    admin.verify(VerifyDataRequest) -> MovedResponse;
     admin.what_if(WhatIfRequest) -> WhatIfResponse;
     copies.accept(AcceptCopiesRequest) -> ReportCopiesResponse;
     copies.admit(AdmitRequest) -> AdmitResponse;

@@ -21,6 +21,7 @@ fn judged(unit: RedundancyUnit, findings: &[Finding], quorum: Quorum) -> (Servin
         },
         survival: Survival::Yes,
         successor: None,
+        rows_equal_at: None,
     };
     summary.judge(findings, quorum);
     (summary.state, summary.survival)

@@ -21,3 +21,4 @@ pub mod sessions;
 mod slots;
 mod starts;
 mod subscriptions;
+mod transactions;

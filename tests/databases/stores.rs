@@ -10,6 +10,7 @@ pub mod memory;
 pub mod operators;
 pub mod scenarios;
 mod timeouts;
+pub mod transactions;
 pub mod vouching;
 
 /// Makes a test of each function, and passes it `$argument`. `$tier` is `#[ignore]` with its

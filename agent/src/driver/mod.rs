@@ -13,6 +13,7 @@
 //! | [`health`] | test writes, and the checks that an instance could take over |
 //! | [`runs`] | the run number: restarts, lost writes, and data that survive a restart |
 //! | [`members`] | the members' accounts, and the connections of other replicas |
+//! | [`clients`] | pausing poolers, and letting transactions end before a switchover |
 //! | [`former_primary`] | fencing the primary before this one, and disconnecting its clients |
 //! | [`rejoin`] | deciding what happens to the data of an instance that is to follow a primary |
 //! | [`datadir`], [`helper`] | replacing the data directory with a backup, also where that needs root |
@@ -21,9 +22,11 @@
 //! | [`disk`], [`Journal`], [`LongStep`] | free space, notes that outlive the agent, and steps that take long |
 
 mod barrier;
+pub mod clients;
 mod command;
 pub mod datadir;
 pub mod disk;
+mod fellows;
 mod finding;
 pub mod former_primary;
 pub mod health;
@@ -51,6 +54,7 @@ pub use barrier::{
     Announcement, Barrier, BarrierSettings, Barriers, MakeBarriers, PortSet, ProxyBarriers,
     ShownPorts, Unconfirmed,
 };
+pub use fellows::Fellows;
 pub use finding::InspectionFinding;
 pub use journal::{Journal, JournalIntents, Notes};
 pub use long_step::{LongStep, LongStepState, StepProgress};
@@ -61,6 +65,7 @@ pub use session::{
     SessionActivity, Sessions,
 };
 pub use settings::SettingsError;
+pub use state_file::StateFile;
 pub use tenure_client::pledge::{BarrierOffer, LentLogin};
 pub use tools::{FenceStage, Inspection, OperatorTools, PowerCutLoss, Prepared, StoreFile};
 
@@ -84,6 +89,15 @@ pub struct Driver {
     pub copies: Option<Arc<dyn CopyDriver>>,
     /// How long the store's test writes take. None if it makes none.
     pub probe_times: Option<health::ProbeTimes>,
+    /// Its ties to the rest of the agent.
+    pub ties: Ties,
+}
+
+/// How a driver reaches the proxies, and hears of the other instances.
+#[derive(Debug, Clone, Default)]
+pub struct Ties {
+    pub(crate) gatekeeper: clients::Gatekeeper,
+    pub(crate) fellows: tokio::sync::watch::Sender<Fellows>,
 }
 
 impl From<Reconciler> for Driver {
@@ -92,6 +106,7 @@ impl From<Reconciler> for Driver {
             reconciler,
             copies: None,
             probe_times: None,
+            ties: Ties::default(),
         }
     }
 }

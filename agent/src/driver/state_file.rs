@@ -63,6 +63,7 @@ pub struct StateFile<M> {
 
 impl<M: Serialize + DeserializeOwned + Clone + PartialEq + Send + 'static> StateFile<M> {
     /// Reads the file `SERVICE.ENDING`.
+    #[must_use]
     pub fn new(directory: &Path, service: &ServiceName, ending: &str) -> Self {
         let path = directory.join(format!("{service}.{ending}"));
         let found = read(&path);
@@ -79,15 +80,21 @@ impl<M: Serialize + DeserializeOwned + Clone + PartialEq + Send + 'static> State
     }
 
     /// Whether the file existed, but could not be read.
+    #[must_use]
     pub fn was_unreadable(&self) -> bool {
         self.was_unreadable
     }
 
+    /// The state as it was read or kept last.
+    #[must_use]
     pub fn latest(&self) -> Option<&M> {
         self.latest.as_ref()
     }
 
     /// Waits until the latest state is on disk.
+    ///
+    /// # Errors
+    /// [`StoreError::Local`]. A retry is safe.
     pub fn flush(&self) -> impl Future<Output = Result<(), StoreError>> + Send + use<M> {
         let (path, writing) = (self.path.clone(), Arc::clone(&self.writing));
         let (unwritten, latest) = (Arc::clone(&self.unwritten), self.latest.clone());

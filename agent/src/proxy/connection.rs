@@ -20,6 +20,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::dialer::Dialer;
+use super::gate::Gate;
 use super::listener::{Listener, reset};
 use super::output_commit::{BarrierState, Condition, Participant};
 use super::refusal::{RefusalDelay, is_refusal};
@@ -48,6 +49,7 @@ pub(super) struct Proxy {
     routes: watch::Receiver<Routes>,
     /// Weak, because the connections end only once nothing can change the routes any more.
     vouchers: Weak<Vouchers>,
+    gate: Arc<Gate>,
     dialer: Arc<Dialer>,
     pub(super) counters: Mutex<Counters>,
     tested: Mutex<probe::Tested>,
@@ -114,6 +116,9 @@ impl Proxy {
         Arc::new(Self {
             config,
             routes,
+            gate: vouchers
+                .upgrade()
+                .map_or_default(|vouchers| vouchers.gate.clone()),
             vouchers,
             dialer,
             counters: Mutex::default(),

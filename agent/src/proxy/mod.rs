@@ -9,8 +9,10 @@ mod claim;
 mod connection;
 mod dialer;
 mod follow;
+mod gate;
 mod listener;
 mod output_commit;
+mod passage;
 mod refusal;
 mod relay;
 mod report;
@@ -40,6 +42,7 @@ use crate::error::Error;
 use connection::Proxy;
 use dialer::Dialer;
 use follow::{Follower, News};
+use gate::Gate;
 use listener::Listener;
 pub use report::ProxyReport;
 pub(crate) use report::follow_reports;
@@ -259,7 +262,11 @@ impl Proxies {
         let (mut accepting, mut background) = (JoinSet::new(), JoinSet::new());
         let follower = Follower::new(&self.config, config, publish.clone());
         let news = follower.news();
+        let id = getrandom::u64().map_err(Error::system)?;
         let vouchers = Arc::new(Vouchers {
+            gate: Arc::new(Gate::new(
+                (config.role == InstanceRole::Primary).then_some(id),
+            )),
             cluster: self.config.cluster.clone(),
             service: config.service.clone(),
             routes: publish.clone(),

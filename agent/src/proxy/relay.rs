@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::dialer::Dialer;
+use super::gate::{Gate, Pass};
 use super::listener::{Socket, reset};
 use super::output_commit::{OutputCommit, Participant, Ticket};
 use crate::driver::{Forward, Interruption, Opaque, Session, SessionActivity};
@@ -80,6 +81,7 @@ pub(super) struct Upstream {
     held: Option<(Vec<u8>, Hold)>,
     is_shut_down: bool,
     port: u16,
+    pass: Pass,
     dialer: Arc<Dialer>,
 }
 
@@ -100,14 +102,17 @@ impl Drop for Upstream {
 }
 
 impl Upstream {
+    /// None if the gate has closed.
     pub(super) fn new(
         target: Endpoint,
         stream: TcpStream,
         commit: Option<Arc<OutputCommit>>,
         dialer: Arc<Dialer>,
-    ) -> Self {
+        gate: &Arc<Gate>,
+    ) -> Option<Self> {
         let own = stream.local_addr().unwrap_or(([0; 4], 0).into());
-        Self {
+        Some(Self {
+            pass: gate.enter(&target, own.port())?,
             target,
             stream,
             participant: commit.map(|commit| commit.enter(own)),
@@ -116,7 +121,7 @@ impl Upstream {
             is_shut_down: false,
             port: own.port(),
             dialer,
-        }
+        })
     }
 
     /// Makes the replies from now on wait for these barriers.
@@ -199,6 +204,9 @@ impl Downstream {
         }
         let was_blocked = self.session.activity() == SessionActivity::Blocked;
         let stop = self.poll_replies(context, upstream, delay);
+        if upstream.held.is_none() && self.unsent.is_empty() {
+            upstream.pass.delivered();
+        }
         // Requests may have waited behind the one that was just answered.
         if was_blocked && self.has_requests() && self.session.activity() != SessionActivity::Blocked
         {
@@ -329,7 +337,7 @@ impl Downstream {
                 // The instance's last replies may still be there to read.
                 return Poll::Pending;
             }
-            let forwarded = if self.held.is_empty() {
+            let forwarded = if self.held.is_empty() || !upstream.pass.admits(context) {
                 0
             } else {
                 self.session.forward(&mut self.held, how)
@@ -387,6 +395,7 @@ impl Downstream {
                 if bytes.is_empty() {
                     return 0;
                 }
+                upstream.pass.replied();
                 let delay = (!self.session.is_followed()).then(|| delay(bytes));
                 let hold = Hold {
                     barrier: upstream.participant.as_ref().map(Participant::ticket),

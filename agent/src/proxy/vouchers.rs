@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::claim::{Claim, Witness};
 use super::follow::News;
+use super::gate::Gate;
 use super::routes::Routes;
 use super::servers::Clients;
 use crate::driver::net::{ConnectionError, knock};
@@ -49,6 +50,8 @@ pub(super) struct Vouchers {
     pub(super) routes: watch::Sender<Routes>,
     pub(super) news: News,
     pub(super) suspicion: Notify,
+    /// The agents give their orders for it with their answers.
+    pub(super) gate: Arc<Gate>,
     /// The latest word of the primary's agent on barriers.
     pub(super) offer: watch::Sender<BarrierOffer>,
 }
@@ -239,6 +242,9 @@ impl Inquiry {
     async fn ask_own_agent(&self, known: Option<DataEvidence>) -> DataEvidence {
         let own = self.claim().own;
         let answer = self.ask(&own, None, known, ANSWER_WITHIN).await;
+        self.vouchers
+            .gate
+            .obey(&self.matter.target, answer.gate.as_ref());
         let routes = self.vouchers.routes.borrow();
         if routes.kept.contains(&self.matter.target) && answer.barrier != BarrierOffer::Unknown {
             let offer = &self.vouchers.offer;
@@ -281,6 +287,11 @@ impl Inquiry {
             data: witness.data,
             primary: primary.cloned(),
             known,
+            gate: self
+                .vouchers
+                .gate
+                .report(&self.matter.target)
+                .filter(|_| primary.is_none()),
         };
         let cluster = &self.vouchers.cluster;
         self.asker.vouch(cluster, agent, request, within).await

@@ -35,6 +35,7 @@ mod setup;
 mod status;
 mod support;
 mod ui;
+mod verify;
 mod watch;
 
 use crate::{

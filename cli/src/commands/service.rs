@@ -1,6 +1,6 @@
 //! `service`: the services that the nodes run.
 
-use super::{Context, cluster::keys, instance, manual, reseed, restart, status};
+use super::{Context, cluster::keys, instance, manual, reseed, restart, status, verify};
 use crate::{
     args::{Expected, OfService, Values},
     exit::{CommandError, Exit},
@@ -78,6 +78,8 @@ Example:
     Reseed(reseed::ReseedArgs),
     /// Restart every instance of a database in turn, so that new settings take effect
     Restart(restart::RestartArgs),
+    /// Compare the definitions and rows of every replica with the primary's now
+    Verify(verify::VerifyArgs),
     /// Change the policy of a service
     #[command(after_help = help("set redis-server mode=synchronous lease=500ms"))]
     Set {
@@ -148,6 +150,7 @@ pub(super) async fn run(command: ServiceCommand, context: &Context) -> Result<Ex
             start(&service, &on, accept_loss, context).await
         }
         ServiceCommand::Restart(args) => restart::run(args, context).await,
+        ServiceCommand::Verify(args) => verify::run(args, context).await,
         ServiceCommand::Reseed(args) => reseed::run(args, context).await,
         ServiceCommand::Set {
             service,

@@ -57,11 +57,23 @@ fn text(out: Out, status: &StatusView) -> String {
     let mut parts = vec![
         heading,
         services(out, status),
+        comparisons(status),
         servers(out, status),
         stories(out, &status.stories),
     ];
     parts.retain(|part| !part.is_empty());
     parts.join("\n\n")
+}
+
+/// One line for each database whose replicas are compared with their primary.
+fn comparisons(status: &StatusView) -> String {
+    let lines = status.summaries.iter().filter_map(|summary| {
+        let (service, at) = (&summary.service, summary.rows_equal_at?);
+        Some(format!(
+            "The rows of {service} were last found equal on its replicas in sync at {at}."
+        ))
+    });
+    Vec::from_iter(lines.take(SERVICES_SHOWN)).join("\n")
 }
 
 /// One line about Tenure's own servers, and a table of them if one is the cause of a problem.

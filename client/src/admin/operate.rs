@@ -118,6 +118,22 @@ impl Admin {
             .map(drop)
     }
 
+    /// Has one replica compare all its data with the primary's, and returns once its agent has
+    /// begun. The replica's report has the progress and the result.
+    ///
+    /// # Errors
+    /// As for [`Admin::switchover`].
+    pub async fn verify(&self, service: &str, node: &NodeRef) -> Result<(), Error> {
+        let request = v1::VerifyDataRequest {
+            service: names::service(service)?.as_str().to_owned(),
+            node: Some(node.into()),
+            actor: self.shared.options.actor.clone(),
+        };
+        call::ask(&self.shared, &self.change(), request)
+            .await
+            .map(drop)
+    }
+
     /// Replaces a failed primary. Returns when the new primary has confirmed.
     ///
     /// # Errors

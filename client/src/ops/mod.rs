@@ -33,6 +33,7 @@ mod stopping;
 pub mod topology;
 mod upgrade;
 pub mod values;
+mod verify;
 
 pub use balance::{BalanceView, LoadView, MoveView};
 pub use changes::{
@@ -54,6 +55,7 @@ pub use status::{
 };
 pub use stopping::StopView;
 pub use upgrade::{VersionView, VersionsView};
+pub use verify::{VerifiedReplica, VerifyView};
 
 use crate::{
     Client, Consistency, Error, Refusal, Target, access::Entry, admin::HEALTH_WITHIN, names,

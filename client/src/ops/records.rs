@@ -159,6 +159,8 @@ pub enum Assigned {
     /// The replica may acknowledge writes, but it is down or further behind than the policy
     /// `max_lag` allows.
     Behind,
+    /// The replica may acknowledge writes, but its definitions or rows differ from the primary's.
+    Differs,
 }
 
 impl Assigned {
@@ -172,6 +174,8 @@ impl Assigned {
             .is_some_and(|primary| primary.node == node)
         {
             Some(Self::Primary)
+        } else if facts.difference().is_some() {
+            Some(Self::Differs)
         } else if (facts.lags || is_down)
             && assignment
                 .acknowledgers()
@@ -195,6 +199,7 @@ impl fmt::Display for Assigned {
             Self::InSync => "in sync",
             Self::Syncing => "syncing",
             Self::Behind => "behind",
+            Self::Differs => "differs",
         })
     }
 }

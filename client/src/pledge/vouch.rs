@@ -11,7 +11,7 @@ use tenure_proto::v1::{self, pledge_client::PledgeClient};
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
-use super::PledgeSender;
+use super::{GateOrder, GateReport, PledgeSender};
 
 /// How long an agent delays an answer that the caller knows already.
 pub const HELD_FOR: Duration = Duration::from_millis(500);
@@ -29,6 +29,8 @@ pub struct VouchRequest {
     pub primary: Option<Endpoint>,
     /// The answer that the agent is to delay, for [`HELD_FOR`] at most.
     pub known: Option<DataEvidence>,
+    /// None unless the proxy leads to the primary. Another order for it ends the delay too.
+    pub gate: Option<GateReport>,
 }
 
 /// An agent's answer to a proxy.
@@ -39,6 +41,8 @@ pub struct VouchAnswer {
     pub evidence: DataEvidence,
     /// What a proxy needs while the agent's own instance is primary.
     pub barrier: BarrierOffer,
+    /// None unless a switchover is under way.
+    pub gate: Option<GateOrder>,
 }
 
 impl VouchAnswer {
@@ -46,6 +50,7 @@ impl VouchAnswer {
     pub const UNKNOWN: Self = Self {
         evidence: DataEvidence::Unknown,
         barrier: BarrierOffer::Unknown,
+        gate: None,
     };
 }
 
@@ -87,6 +92,7 @@ impl From<VouchAnswer> for v1::VouchResponse {
     fn from(answer: VouchAnswer) -> Self {
         Self {
             evidence: v1::DataEvidence::from(answer.evidence).into(),
+            gate: answer.gate.map(Into::into),
             barrier: match answer.barrier {
                 BarrierOffer::Unknown => None,
                 BarrierOffer::NotNeeded => Some(v1::BarrierOffer::default()),
@@ -104,6 +110,7 @@ impl From<v1::VouchResponse> for VouchAnswer {
     fn from(wire: v1::VouchResponse) -> Self {
         Self {
             evidence: wire.evidence().into(),
+            gate: wire.gate.map(Into::into),
             barrier: match wire.barrier {
                 None => BarrierOffer::Unknown,
                 Some(offer) if offer.driver.is_empty() => BarrierOffer::NotNeeded,
@@ -146,6 +153,7 @@ impl VoucherSlot {
             data: wire.data.map(DataId),
             primary: primary.transpose().map_err(|why| invalid(&why))?,
             known: wire.known.map(|_| wire.known().into()),
+            gate: wire.gate.map(Into::into),
         };
         Ok(match self.0.get() {
             Some(voucher) => voucher(request).await,
@@ -169,6 +177,7 @@ impl PledgeSender {
             service: request.service.to_string(),
             data: request.data.map(|data| data.0),
             primary: request.primary.map_or_default(|at| at.to_string()),
+            gate: request.gate.map(Into::into),
             known: request
                 .known
                 .map(|known| v1::DataEvidence::from(known).into()),

@@ -298,7 +298,8 @@ fn pause_after(request: &StoreRequest) -> Duration {
         | StoreRequest::Fence(_)
         | StoreRequest::Probe(_)
         | StoreRequest::Rebuild(_)
-        | StoreRequest::Restart => Duration::ZERO,
+        | StoreRequest::Restart
+        | StoreRequest::Verify => Duration::ZERO,
     }
 }
 

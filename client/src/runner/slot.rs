@@ -35,9 +35,10 @@ impl Order {
         match self.request {
             StoreRequest::Fence(_) => |_| false,
             StoreRequest::Probe(_) => |_| true,
-            StoreRequest::Reach { .. } | StoreRequest::Rebuild(_) | StoreRequest::Restart => {
-                Order::is_fence
-            }
+            StoreRequest::Reach { .. }
+            | StoreRequest::Rebuild(_)
+            | StoreRequest::Restart
+            | StoreRequest::Verify => Order::is_fence,
         }
     }
 }

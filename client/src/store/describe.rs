@@ -11,6 +11,7 @@ pub(crate) fn intention(service: &ServiceName, request: &StoreRequest) -> String
         StoreRequest::Fence(FenceKind::Switchover) => format!("fence {service} for a switchover"),
         StoreRequest::Fence(FenceKind::Full) => format!("fence {service}"),
         StoreRequest::Restart => format!("begin the restart of {service}"),
+        StoreRequest::Verify => format!("begin to compare {service} with its primary"),
         StoreRequest::Rebuild(_) => format!("accept the order to replace the data of {service}"),
         StoreRequest::Probe(primary) => {
             format!("check whether the primary of {service} at {primary} responds")
@@ -46,6 +47,9 @@ pub(crate) fn outcome(service: &ServiceName, request: &StoreRequest, proof: &Pro
             format!("fenced {service}, so that it takes no writes; {at}")
         }
         StoreRequest::Restart => format!("began to restart {service} on an operator's order"),
+        StoreRequest::Verify => {
+            format!("began to compare {service} with its primary on an operator's order")
+        }
         StoreRequest::Rebuild(epoch) => format!(
             "accepted an operator's order to replace the data of {service} by those of the primary of epoch {epoch:#}"
         ),

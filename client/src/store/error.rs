@@ -141,6 +141,12 @@ impl StoreError {
         }
     }
 
+    /// The error of a store that has no comparison of data.
+    #[must_use]
+    pub fn not_compared() -> Self {
+        Self::Blocked("this driver does not compare data".to_owned())
+    }
+
     /// The error for an operation on a file.
     pub fn file(what: &str, path: &Path, why: impl fmt::Display) -> Self {
         Self::Local {

@@ -135,6 +135,18 @@ pub trait Store: Send + 'static {
         async { Err(StoreError::Blocked(why.to_owned())) }
     }
 
+    /// Begins to compare all data of this replica with its primary's. Its reports then say how far
+    /// that has come.
+    ///
+    /// # Errors
+    /// [`StoreError::Blocked`] if the store cannot do that, which is the default. A retry is safe.
+    fn verify(&mut self) -> Result<(), StoreError> {
+        Err(StoreError::not_compared())
+    }
+
+    /// Hears that the node's maintenance has ended, in which an operator may have changed the data.
+    fn maintained(&mut self) {}
+
     /// Waits until the facts should be read ahead of time, for example because the store's process
     /// has exited.
     fn changed(&mut self) -> impl Future<Output = ()> + Send {

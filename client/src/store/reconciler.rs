@@ -114,8 +114,12 @@ impl Reconciler {
 
     /// As [`Reconciliation::set_maintenance`].
     pub fn set_maintenance(&mut self, maintenance: Maintenance) {
-        self.state
+        let has_ended = self
+            .state
             .decide(|core, _| core.set_maintenance(maintenance));
+        if has_ended {
+            self.store.maintained();
+        }
     }
 
     /// Says what the instance should be. The repairs see this, also while the store is stopped.
@@ -175,6 +179,8 @@ trait AnyStore: Send {
     ) -> BoxFuture<'a, Result<Proof, StoreError>>;
 
     fn changed(&mut self) -> BoxFuture<'_, ()>;
+
+    fn maintained(&mut self);
 }
 
 impl<S: Store> AnyStore for S {
@@ -196,6 +202,10 @@ impl<S: Store> AnyStore for S {
 
     fn changed(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(Store::changed(self))
+    }
+
+    fn maintained(&mut self) {
+        Store::maintained(self);
     }
 }
 
@@ -226,6 +236,9 @@ async fn carry_out<S: Store>(
             let begun = store.restart(&access).await;
             begun.map(|()| (Proof::at(Position::Unknown), None))
         }
+        StoreRequest::Verify => store
+            .verify()
+            .map(|()| (Proof::at(Position::Unknown), None)),
         StoreRequest::Probe(primary) => store.answers(primary).await.map(|sees_primary| {
             let proof = Proof {
                 sees_primary,

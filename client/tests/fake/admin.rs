@@ -232,6 +232,10 @@ impl Admin for Server {
         self.moved(request.into_inner().service)
     }
 
+    async fn verify(&self, request: Request<v1::VerifyDataRequest>) -> Answer<v1::MovedResponse> {
+        self.moved(request.into_inner().service)
+    }
+
     async fn failover(&self, request: Request<v1::FailoverRequest>) -> Answer<v1::MovedResponse> {
         let request = request.into_inner();
         let (loss, fenced) = (request.accept_loss, request.fenced);

@@ -145,11 +145,13 @@ pub enum OperatorOrder {
     Rebuild(u64),
     /// Stop the store in order, and start it again.
     Restart(u64),
+    /// Compare all data with the primary's now.
+    Verify(u64),
 }
 
 impl OperatorOrder {
     pub(crate) fn number(self) -> u64 {
-        let (Self::Rebuild(number) | Self::Restart(number)) = self;
+        let (Self::Rebuild(number) | Self::Restart(number) | Self::Verify(number)) = self;
         number
     }
 }

@@ -112,6 +112,9 @@ codes! {
     "replication-lag" {
         ReplicationLag = "replication-lag",
     }
+    "data-differ" {
+        DataDiffer = "data-differ",
+    }
     "instances-differ" {
         LoginsDiffer = "logins-differ",
         MemoryLimitsDiffer = "memory-limits-differ",
@@ -244,6 +247,7 @@ impl Problem {
             Self::FenceFails { .. } => Code::FenceFailing,
             Self::FailedOver { .. } => Code::FailoverUnreviewed,
             Self::WritesLost { .. } => Code::WritesLost,
+            Self::DataDiffer { .. } => Code::DataDiffer,
             Self::WouldLose { .. } => Code::MoveWouldLose,
             Self::ArchiveGap { .. } => Code::ArchiveGap,
             Self::DataReplaced { .. } | Self::DataSetAside { .. } => Code::DataReplaced,
@@ -358,6 +362,7 @@ impl Blocker {
             | Self::NotSpare { .. }
             | Self::NotRebuilt { .. }
             | Self::NotRestarted { .. }
+            | Self::NotVerified { .. }
             | Self::NotRunning { .. }
             | Self::NotServing { .. } => Code::InvalidTarget,
             Self::FirstIsUnhealthy { .. }

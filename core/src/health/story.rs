@@ -92,6 +92,7 @@ impl Problem {
         | Self::FenceFails { node, .. }
         | Self::InstanceUnreachable { node, .. }
         | Self::ReplicaLags { node, .. }
+        | Self::DataDiffer { node, .. }
         | Self::PledgesFail { node, .. }
         | Self::ProxyFails { node, .. }) = self
         else {
@@ -326,6 +327,7 @@ fn is_complaint(what: &Problem) -> bool {
         what,
         Problem::InstanceUnhealthy { .. }
             | Problem::ReplicaLags { .. }
+            | Problem::DataDiffer { .. }
             | Problem::NotCounted { .. }
     )
 }

@@ -9,7 +9,7 @@ use crate::health::{Finding, Problem, Severity};
 use crate::records::{Policy, Service};
 use crate::state::State;
 use crate::values::count;
-use crate::values::{NodeId, NodeName, ServiceName};
+use crate::values::{NodeId, NodeName, ServiceName, Timestamp};
 use serde::Serialize;
 
 /// A summary names this many instances, and this many addresses.
@@ -39,6 +39,9 @@ pub struct ServiceSummary {
     pub survival: Survival,
     /// The node that would take over from the primary.
     pub successor: Option<NodeName>,
+    /// The rows of all replicas in sync were found equal to the primary's at this time or later.
+    /// None if they are not compared, or have not all been yet.
+    pub rows_equal_at: Option<Timestamp>,
 }
 
 /// Whether a service serves.
@@ -192,6 +195,7 @@ impl ServiceSummary {
             },
             survival: Survival::Unknown,
             successor: None,
+            rows_equal_at: None,
         }
     }
 

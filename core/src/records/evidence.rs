@@ -64,12 +64,23 @@ pub enum Evidence {
     #[n(21)] LeftBehind { #[n(0)] kind: Uncarried, #[n(1)] what: Note },
     /// The process has ended because its own agent stopped it.
     #[n(22)] Stopped { #[n(0)] node: NodeName, #[n(1)] why: StopReason },
+    /// The new primary's data were known to differ from the old one's. `what` quotes its agent.
+    #[n(23)] Differed { #[n(0)] what: Note },
+    /// Some sessions had not ended their transactions when the switchover went on. `sessions`
+    /// quotes the old primary's agent.
+    #[n(24)] InTheWay { #[n(0)] sessions: Note },
 }
 
 impl Evidence {
     /// Whether the log takes it only from feature level 2 on.
     pub(crate) fn needs_level_2(&self) -> bool {
-        matches!(self, Self::LeftBehind { .. } | Self::Stopped { .. })
+        matches!(
+            self,
+            Self::LeftBehind { .. }
+                | Self::Stopped { .. }
+                | Self::Differed { .. }
+                | Self::InTheWay { .. }
+        )
     }
 }
 
@@ -136,6 +147,8 @@ pub enum PassedOver {
     #[n(23)] Delayed { #[n(0)] by: Millis },
     /// The instance's agent cannot vouch for its data.
     #[n(24)] SuspectData,
+    /// The instance's definitions or rows differ from the primary's.
+    #[n(25)] Differs,
 }
 
 impl From<Unknown> for PassedOver {

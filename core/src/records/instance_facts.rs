@@ -3,7 +3,7 @@
 //! Apart from the position, everything that the leader needs to know about an instance is a typed
 //! field of its report. Tenure bases no decision on a free-form attribute.
 
-use crate::records::LeftBehind;
+use crate::records::{LeftBehind, Sameness};
 use crate::values::{Endpoint, Epoch, Millis, Note};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -63,7 +63,7 @@ pub struct InstanceFacts {
     /// if nothing.
     #[n(20)] pub ack_control: Option<AckControl>,
     /// Whether the leader has found the replica's data to be older than the policy `max_lag`
-    /// allows. It then gets no reads.
+    /// allows, or its agent has found them to differ. It then gets no reads.
     #[cbor(n(21), default)] pub lags: bool,
     /// What a program has done with its latest lease. None for any other instance. A program takes
     /// a pause as the request to stop, and keeps its lease until it has.
@@ -94,6 +94,12 @@ pub struct InstanceFacts {
     /// Why the agent itself has stopped this primary. The log does not store this.
     #[serde(skip)]
     #[cbor(skip)] pub stopped_for: Option<StopReason>,
+    /// How a replica's data compare with its primary's. None if its agent does not compare them.
+    #[n(31)] pub sameness: Option<Box<Sameness>>,
+    /// The sessions whose transactions have not ended in time for the switchover that is under way.
+    /// The log does not store this.
+    #[serde(skip)]
+    #[cbor(skip)] pub in_the_way: Option<Note>,
 }
 
 /// What a restart would do to a database whose settings have changed.
@@ -267,7 +273,16 @@ pub struct AgentFacts {
 impl InstanceFacts {
     /// Whether there is a fact that the log takes only from feature level 2 on.
     pub(crate) fn need_level_2(&self) -> bool {
-        self.left_behind.is_some() || self.run.is_some() || self.restart.is_some()
+        self.left_behind.is_some()
+            || self.run.is_some()
+            || self.restart.is_some()
+            || self.sameness.is_some()
+    }
+
+    /// In what this replica is known to differ from its primary.
+    #[must_use]
+    pub fn difference(&self) -> Option<&Note> {
+        self.sameness.as_ref()?.differs.as_ref()
     }
 
     /// The highest feature level that the agent supports, if this is the instance whose reports

@@ -20,6 +20,7 @@ mod policy;
 mod receipt;
 mod restores;
 mod returned;
+mod sameness;
 mod server;
 mod service;
 mod settings;
@@ -52,6 +53,7 @@ pub use restores::{
     ASSURED_MAX, Assurances, ERAS_AHEAD_MAX, Lineage, PrimariesKnownTo, Recovery, RecoveryStage,
 };
 pub use returned::{Rejoin, Returned};
+pub use sameness::{Sameness, Verification};
 pub use server::{ServerRecord, ServerStatus};
 pub use service::Service;
 pub use settings::{Settings, SharedTable, SharedTables};

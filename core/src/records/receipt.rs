@@ -259,6 +259,16 @@ impl Account {
         })
     }
 
+    /// In what the new primary was known to differ from the old one.
+    pub(crate) fn difference(&self) -> Option<&crate::values::Note> {
+        self.evidence.iter().find_map(|evidence| {
+            let Evidence::Differed { what } = evidence else {
+                return None;
+            };
+            Some(what)
+        })
+    }
+
     /// What the change could not carry.
     pub fn left_behind(&self) -> impl Iterator<Item = (Uncarried, &crate::values::Note)> {
         self.evidence.iter().filter_map(|evidence| {

@@ -91,7 +91,8 @@ impl TryFrom<v1::Directive> for Directive {
             lags: wire.lags,
             successor: field::optional_endpoint("successor", &wire.successor)?,
             operator_order: (wire.rebuild.map(OperatorOrder::Rebuild))
-                .or(wire.restart.map(OperatorOrder::Restart)),
+                .or(wire.restart.map(OperatorOrder::Restart))
+                .or(wire.verify.map(OperatorOrder::Verify)),
             orders: orders(wire.orders)?,
         })
     }
@@ -113,11 +114,15 @@ impl From<&Directive> for v1::Directive {
             successor: field::optional_endpoint_to_wire(directive.successor.as_ref()),
             rebuild: match directive.operator_order {
                 Some(OperatorOrder::Rebuild(number)) => Some(number),
-                Some(OperatorOrder::Restart(_)) | None => None,
+                Some(OperatorOrder::Restart(_) | OperatorOrder::Verify(_)) | None => None,
             },
             restart: match directive.operator_order {
                 Some(OperatorOrder::Restart(number)) => Some(number),
-                Some(OperatorOrder::Rebuild(_)) | None => None,
+                Some(OperatorOrder::Rebuild(_) | OperatorOrder::Verify(_)) | None => None,
+            },
+            verify: match directive.operator_order {
+                Some(OperatorOrder::Verify(number)) => Some(number),
+                Some(OperatorOrder::Rebuild(_) | OperatorOrder::Restart(_)) | None => None,
             },
             orders: directive.orders.iter().map(Into::into).collect(),
         }

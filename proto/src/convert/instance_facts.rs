@@ -7,9 +7,10 @@ use crate::{
 };
 use tenure_core::records::{
     AckControl, AgentFacts, BarrierKind, CopyNeed, InstanceFacts, LeftBehind, MemoryLimit, OptOut,
-    ProgramLease, RestartNeed, StopReason, TestWrite, Uncarried, Unfit, Unmanaged,
+    ProgramLease, RestartNeed, Sameness, StopReason, TestWrite, Uncarried, Unfit, Unmanaged,
+    Verification,
 };
-use tenure_core::values::{Epoch, Millis, Note};
+use tenure_core::values::{Epoch, Millis, Note, Timestamp};
 
 fn note(name: &str, text: Option<String>) -> Result<Option<Note>, ParseError> {
     text.map(|text| field::note(name, &text)).transpose()
@@ -144,8 +145,44 @@ impl TryFrom<v1::InstanceFacts> for InstanceFacts {
             run: facts.run,
             restart: restart_need(facts.restart)?,
             stopped_for: stop_reason(facts.stopped_for)?,
+            sameness: field::optional("sameness", facts.sameness)?.map(Box::new),
+            in_the_way: note("in_the_way", facts.in_the_way)?,
             agent: field::optional("agent", facts.agent)?,
         })
+    }
+}
+
+impl TryFrom<wire::Sameness> for Sameness {
+    type Error = ParseError;
+
+    fn try_from(sameness: wire::Sameness) -> Result<Self, ParseError> {
+        Ok(Self {
+            differs: note("differs", sameness.differs)?,
+            equal_at: sameness.equal_at.map(Timestamp),
+            obstacle: note("obstacle", sameness.obstacle)?,
+            verification: sameness.verification.map(|ordered| Verification {
+                began: Timestamp(ordered.began),
+                percent: ordered.percent,
+                restless: ordered.restless,
+            }),
+        })
+    }
+}
+
+impl From<&Sameness> for wire::Sameness {
+    fn from(sameness: &Sameness) -> Self {
+        Self {
+            differs: sameness.differs.clone().map(String::from),
+            equal_at: sameness.equal_at.map(|at| at.0),
+            obstacle: sameness.obstacle.clone().map(String::from),
+            verification: sameness
+                .verification
+                .map(|ordered| wire::sameness::Verification {
+                    began: ordered.began.0,
+                    percent: ordered.percent,
+                    restless: ordered.restless,
+                }),
+        }
     }
 }
 
@@ -158,6 +195,16 @@ impl TryFrom<wire::Agent> for AgentFacts {
             feature_level: agent.feature_level,
             pledges: field::optional_endpoint("pledges", &agent.pledges)?,
         })
+    }
+}
+
+impl From<&AgentFacts> for wire::Agent {
+    fn from(agent: &AgentFacts) -> Self {
+        Self {
+            version: agent.version.to_string(),
+            feature_level: agent.feature_level,
+            pledges: field::optional_endpoint_to_wire(agent.pledges.as_ref()),
+        }
     }
 }
 
@@ -227,11 +274,9 @@ impl From<&InstanceFacts> for v1::InstanceFacts {
             run: facts.run,
             restart: restart_need_to_wire(facts.restart),
             stopped_for: stop_reason_to_wire(facts.stopped_for),
-            agent: facts.agent.as_ref().map(|agent| wire::Agent {
-                version: agent.version.to_string(),
-                feature_level: agent.feature_level,
-                pledges: field::optional_endpoint_to_wire(agent.pledges.as_ref()),
-            }),
+            sameness: facts.sameness.as_deref().map(Into::into),
+            in_the_way: text(&facts.in_the_way),
+            agent: facts.agent.as_ref().map(Into::into),
         }
     }
 }

@@ -35,6 +35,17 @@ impl TryFrom<v1::RestartRequest> for OperatorRequest {
     }
 }
 
+impl TryFrom<v1::VerifyDataRequest> for OperatorRequest {
+    type Error = ParseError;
+
+    fn try_from(wire: v1::VerifyDataRequest) -> Result<Self, ParseError> {
+        Ok(Self::Verify {
+            service: field::service_name("service", &wire.service)?,
+            node: field::message("node", wire.node)?,
+        })
+    }
+}
+
 impl TryFrom<v1::FailoverRequest> for OperatorRequest {
     type Error = ParseError;
 

@@ -109,6 +109,7 @@ impl From<ServiceSummary> for v1::ServiceSummary {
             want: summary.redundancy.want,
             survival: wire::Survival::from(summary.survival).into(),
             successor: summary.successor.map(Into::into).unwrap_or_default(),
+            rows_equal_at: summary.rows_equal_at.map(|at| at.0),
         }
     }
 }
@@ -146,6 +147,7 @@ impl TryFrom<v1::ServiceSummary> for ServiceSummary {
             successor: successor
                 .map(|node| field::node_name("successor", node))
                 .transpose()?,
+            rows_equal_at: summary.rows_equal_at.map(tenure_core::values::Timestamp),
             addresses: summary.addresses,
         })
     }

@@ -285,6 +285,11 @@ pub struct InstanceFacts {
     pub run: ::core::option::Option<u64>,
     #[prost(enumeration = "instance_facts::RestartNeed", tag = "33")]
     pub restart: i32,
+    #[prost(message, optional, tag = "34")]
+    pub sameness: ::core::option::Option<instance_facts::Sameness>,
+    /// The sessions whose transactions have not ended in time for a switchover. Only heartbeats carry this.
+    #[prost(string, optional, tag = "42")]
+    pub in_the_way: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(enumeration = "instance_facts::StopReason", tag = "41")]
     pub stopped_for: i32,
     /// The store has restarted from a file to which it had failed to write. Only heartbeats carry this.
@@ -336,6 +341,36 @@ pub mod instance_facts {
         /// The HOST:PORT at which other agents ask for pledges. Empty for none.
         #[prost(string, tag = "3")]
         pub pledges: ::prost::alloc::string::String,
+    }
+    /// How a replica's data compare with its primary's. Times are in milliseconds since 1970.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Sameness {
+        /// The confirmed differences.
+        #[prost(string, optional, tag = "1")]
+        pub differs: ::core::option::Option<::prost::alloc::string::String>,
+        /// Every table was found equal at this time or later.
+        #[prost(uint64, optional, tag = "2")]
+        pub equal_at: ::core::option::Option<u64>,
+        /// Why some data cannot be compared now.
+        #[prost(string, optional, tag = "3")]
+        pub obstacle: ::core::option::Option<::prost::alloc::string::String>,
+        #[prost(message, optional, tag = "4")]
+        pub verification: ::core::option::Option<sameness::Verification>,
+    }
+    /// Nested message and enum types in `Sameness`.
+    pub mod sameness {
+        /// The latest comparison that an operator has ordered.
+        #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+        pub struct Verification {
+            #[prost(uint64, tag = "1")]
+            pub began: u64,
+            /// It is 100 only at the end.
+            #[prost(uint32, tag = "2")]
+            pub percent: u32,
+            /// How many values changed too often to be compared.
+            #[prost(uint32, tag = "3")]
+            pub restless: u32,
+        }
     }
     #[derive(
         Clone,
@@ -2647,6 +2682,16 @@ pub struct RestartRequest {
     #[prost(string, tag = "4")]
     pub actor: ::prost::alloc::string::String,
 }
+/// Compares all data of one replica with the primary's.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VerifyDataRequest {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub node: ::core::option::Option<NodeRef>,
+    #[prost(string, tag = "3")]
+    pub actor: ::prost::alloc::string::String,
+}
 /// Replaces a failed primary.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FailoverRequest {
@@ -3251,6 +3296,10 @@ pub struct ServiceSummary {
     /// The name of the node that would take over from the primary. Empty if there is none.
     #[prost(string, tag = "10")]
     pub successor: ::prost::alloc::string::String,
+    /// The rows of all replicas in sync were found equal to the primary's at this time or later, in milliseconds since
+    /// 1970. Absent if they are not compared, or have not all been yet.
+    #[prost(uint64, optional, tag = "11")]
+    pub rows_equal_at: ::core::option::Option<u64>,
 }
 /// Nested message and enum types in `ServiceSummary`.
 pub mod service_summary {
@@ -4224,6 +4273,26 @@ pub mod admin_client {
             req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Admin", "Restart"));
             self.inner.unary(req, path, codec).await
         }
+        /// Compares all data of one replica with the primary's. Answers with that primary once the replica's agent has begun.
+        /// The facts of the replica's report have the progress and the result.
+        pub async fn verify(
+            &mut self,
+            request: impl tonic::IntoRequest<super::VerifyDataRequest>,
+        ) -> std::result::Result<tonic::Response<super::MovedResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Small::default();
+            let path = http::uri::PathAndQuery::from_static("/tenure.v1.Admin/Verify");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Admin", "Verify"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Replaces a failed primary. Answers when the new primary has confirmed.
         pub async fn failover(
             &mut self,
@@ -4438,6 +4507,12 @@ pub mod admin_server {
         async fn restart(
             &self,
             request: tonic::Request<super::RestartRequest>,
+        ) -> std::result::Result<tonic::Response<super::MovedResponse>, tonic::Status>;
+        /// Compares all data of one replica with the primary's. Answers with that primary once the replica's agent has begun.
+        /// The facts of the replica's report have the progress and the result.
+        async fn verify(
+            &self,
+            request: tonic::Request<super::VerifyDataRequest>,
         ) -> std::result::Result<tonic::Response<super::MovedResponse>, tonic::Status>;
         /// Replaces a failed primary. Answers when the new primary has confirmed.
         async fn failover(
@@ -5155,6 +5230,49 @@ pub mod admin_server {
                     };
                     Box::pin(fut)
                 }
+                "/tenure.v1.Admin/Verify" => {
+                    #[allow(non_camel_case_types)]
+                    struct VerifySvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::VerifyDataRequest>
+                    for VerifySvc<T> {
+                        type Response = super::MovedResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::VerifyDataRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::verify(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = VerifySvc(inner);
+                        let codec = crate::codec::Small::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/tenure.v1.Admin/Failover" => {
                     #[allow(non_camel_case_types)]
                     struct FailoverSvc<T: Admin>(pub Arc<T>);
@@ -5428,6 +5546,39 @@ pub struct VouchRequest {
     /// else, or after half a second.
     #[prost(enumeration = "DataEvidence", optional, tag = "5")]
     pub known: ::core::option::Option<i32>,
+    /// Only a proxy to the primary sends this. The agent also answers as soon as it has another order for that proxy.
+    #[prost(message, optional, tag = "6")]
+    pub gate: ::core::option::Option<GateReport>,
+}
+/// How far a proxy has brought its connections to rest for a switchover.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GateReport {
+    /// A random number that tells the proxies apart.
+    #[prost(uint64, tag = "1")]
+    pub proxy: u64,
+    /// The round of the latest order that it has obeyed; 0 without one.
+    #[prost(uint64, tag = "2")]
+    pub round: u64,
+    /// Whether each of its connections is between two transactions, and stays there.
+    #[prost(bool, tag = "3")]
+    pub is_quiet: bool,
+}
+/// Tells a proxy to hold back new connections and new requests, except those that an open transaction needs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GateOrder {
+    #[prost(uint64, tag = "1")]
+    pub round: u64,
+    /// Whether the sessions were listed after the proxy's latest report.
+    #[prost(bool, tag = "2")]
+    pub is_current: bool,
+    /// The clients' ports of the sessions that run a statement, and of those whose transaction waits for its client.
+    #[prost(uint32, repeated, tag = "3")]
+    pub running: ::prost::alloc::vec::Vec<u32>,
+    #[prost(uint32, repeated, tag = "4")]
+    pub waiting: ::prost::alloc::vec::Vec<u32>,
+    /// The time is over, so no further request may pass.
+    #[prost(bool, tag = "5")]
+    pub is_last: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VouchResponse {
@@ -5436,6 +5587,9 @@ pub struct VouchResponse {
     /// What a proxy needs while the agent's own instance is primary. Absent if the agent cannot tell.
     #[prost(message, optional, tag = "2")]
     pub barrier: ::core::option::Option<BarrierOffer>,
+    /// Absent unless a switchover is under way.
+    #[prost(message, optional, tag = "3")]
+    pub gate: ::core::option::Option<GateOrder>,
 }
 /// An account without privileges, with which a proxy checks that replicas have what the primary has confirmed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5699,7 +5853,7 @@ pub struct InstanceStatus {
     /// The directive's successor, if it has answered this instance.
     #[prost(string, tag = "16")]
     pub reaches: ::prost::alloc::string::String,
-    /// The answer to the directive's order to rebuild or to restart.
+    /// The answer to the directive's order to rebuild, to restart or to verify.
     #[prost(message, optional, tag = "17")]
     pub rebuild: ::core::option::Option<RebuildAnswer>,
     /// Only for a primary: whether it may take writes beyond its granted leases, on pledges for which a member may not
@@ -5711,7 +5865,7 @@ pub struct InstanceStatus {
     #[prost(uint64, optional, tag = "19")]
     pub data: ::core::option::Option<u64>,
 }
-/// An instance's answer to an order to replace its data, or to restart.
+/// An instance's answer to an order to replace its data, to restart or to verify.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RebuildAnswer {
     /// The number of the order.
@@ -5871,6 +6025,9 @@ pub struct Directive {
     /// Stop the store in order, and start it again. This is the number of the order.
     #[prost(uint64, optional, tag = "17")]
     pub restart: ::core::option::Option<u64>,
+    /// Compare all data with the primary's now. This is the number of the order.
+    #[prost(uint64, optional, tag = "18")]
+    pub verify: ::core::option::Option<u64>,
     #[prost(oneof = "directive::Wanted", tags = "3, 4, 5, 6")]
     pub wanted: ::core::option::Option<directive::Wanted>,
 }

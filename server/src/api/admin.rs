@@ -257,6 +257,15 @@ impl v1::admin_server::Admin for Service {
         begun.map(Response::new)
     }
 
+    async fn verify(
+        &self,
+        request: Request<v1::VerifyDataRequest>,
+    ) -> Result<Response<v1::MovedResponse>, Status> {
+        let author = parse::author(&request, &request.get_ref().actor)?;
+        let begun = self.verify_replica(author, request.into_inner()).await;
+        begun.map(Response::new)
+    }
+
     async fn failover(
         &self,
         request: Request<v1::FailoverRequest>,

@@ -175,7 +175,30 @@ fn set_aside() -> Returned {
     }
 }
 
-fn commands_of_level_2() -> [(&'static str, Command); 2] {
+fn compared() -> Command {
+    let mut report = super::samples::report();
+    report.facts.sameness = Some(Box::new(tenure_core::records::Sameness {
+        differs: Some(note("the rows of app.t")),
+        equal_at: Some(tenure_core::values::Timestamp(9)),
+        obstacle: Some(note("it lags")),
+        verification: Some(tenure_core::records::Verification {
+            began: tenure_core::values::Timestamp(8),
+            percent: 50,
+            restless: 2,
+        }),
+    }));
+    Command::ReportInstance {
+        service: name(),
+        member: Member {
+            node: NodeId(3),
+            incarnation: Incarnation(1),
+        },
+        expected: None,
+        report,
+    }
+}
+
+fn commands_of_level_2() -> [(&'static str, Command); 3] {
     let bounded = Command::SetMembers {
         service: name(),
         epoch: Epoch(7),
@@ -190,7 +213,11 @@ fn commands_of_level_2() -> [(&'static str, Command); 2] {
         node: NodeId(2),
         returned: set_aside(),
     };
-    [("SetMembers with bounds", bounded), ("NoteSetAside", noted)]
+    [
+        ("SetMembers with bounds", bounded),
+        ("NoteSetAside", noted),
+        ("ReportInstance with a comparison", compared()),
+    ]
 }
 
 /// A record with each field that feature level 2 has added.

@@ -98,6 +98,8 @@ pub fn report() -> Report {
             }),
             is_cut_short: false,
             left_behind: None,
+            sameness: None,
+            in_the_way: None,
             run: None,
             restart: None,
             stopped_for: None,

@@ -412,6 +412,30 @@ async fn a_replica_that_somebody_has_written_to_is_not_adopted() {
     deployment.stop().await;
 }
 
+pub async fn errant_transactions_are_refused_with_statements_that_help(dialect: Dialect) {
+    let mut deployment = Deployment::made_by_hand(dialect).await;
+    deployment
+        .tell(2, &["CREATE TABLE app.errant (n INT)"])
+        .await;
+    deployment.tell(PRIMARY, &["CREATE DATABASE later"]).await;
+    deployment.make_account(PRIMARY, 0).await;
+    let said = deployment.make_account(2, 1).await;
+    let statements = said.split('`').find(|part| part.starts_with("STOP"));
+    deployment.tell(2, &[statements.expect(&said)]).await;
+    for node in [PRIMARY, 2] {
+        deployment
+            .tell(
+                node,
+                &["SET SESSION sql_log_bin = 0", "DROP USER 'tenure'@'%'"],
+            )
+            .await;
+    }
+    deployment.handed_over().await;
+    deployment.choose_first().await;
+    deployment.named("the table app.errant").await;
+    deployment.stop().await;
+}
+
 /// Without the package there is no helper, which would write an option file.
 pub async fn a_server_that_would_restart_writable_is_refused_with_the_command_that_helps(
     dialect: Dialect,

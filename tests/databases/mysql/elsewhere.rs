@@ -146,7 +146,7 @@ async fn a_copy_that_lacks_a_table_is_made_again() {
 async fn a_missing_table_of_innodb_is_noticed_with_or_without_the_right_to_see_it() {
     for right in [
         "GRANT REFERENCES ON *.* TO",
-        "REVOKE REFERENCES ON *.* FROM",
+        "REVOKE SELECT, REFERENCES, SHOW VIEW, TRIGGER ON *.* FROM",
     ] {
         let mut deployment = Deployment::with_primary_elsewhere().await;
         let right = format!("{right} {}", AGENT.name);

@@ -33,7 +33,7 @@ async fn a_table_that_a_clone_would_leave_empty_blocks_the_copy() {
 /// The unlogged change stands for the rows that a statement had changed when the server died.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
-async fn a_primary_that_dies_with_a_table_that_cannot_roll_back_says_so() {
+async fn half_a_statement_of_a_primary_that_has_died_is_found() {
     let mut deployment = Deployment::of_store(Dialect::MariaDb).await;
     let table = [
         "CREATE TABLE app.old (n INT) ENGINE = MyISAM",
@@ -46,9 +46,7 @@ async fn a_primary_that_dies_with_a_table_that_cannot_roll_back_says_so() {
     deployment.kill(1);
     deployment.serves_after(epoch).await;
     deployment.start_store(1);
-    deployment
-        .names(1, "app.old (MyISAM) may have half a statement")
-        .await;
+    deployment.named("in the rows of app.old").await;
     deployment.stop().await;
 }
 

@@ -19,7 +19,7 @@ use super::deployment::{ALL, Deployment, Plan, service};
 
 /// Writes a new CA, and its certificate for 127.0.0.1. The certificate expires in two and a half
 /// days.
-fn write_certificates(directory: &Path) {
+pub fn write_certificates(directory: &Path) {
     let [own, key] = [(); 2].map(|()| KeyPair::generate().expect("a key"));
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -5,7 +5,8 @@ use testkit::mariadb::dialect::Dialect;
 
 use super::{
     adopt, alone, differences, hands, interrupted, missing_tables, operators, purged, recoveries,
-    releases, replicas, restarts, restraint, returns, secured, settings, setup, switching,
+    releases, replicas, restarts, restraint, returns, sameness, secured, settings, setup,
+    switching, transactions,
 };
 use crate::stores::rows;
 
@@ -61,6 +62,16 @@ macro_rules! table {
                 replicas::a_replica_that_is_far_behind_is_passed_over_or_waited_for,
                 replicas::a_delayed_replica_follows_each_primary_and_acknowledges_nothing,
                 replicas::a_replica_that_applies_too_late_gets_no_reads,
+                adopt::errant_transactions_are_refused_with_statements_that_help,
+                sameness::each_way_to_differ_is_found_in_the_background,
+                sameness::a_replica_that_differs_takes_over_only_as_a_last_resort,
+                sameness::equal_replicas_are_never_accused_under_load,
+                transactions::a_switchover_breaks_no_transaction_of_a_pool,
+                transactions::a_switchover_breaks_no_transaction_of_a_pool_with_tls,
+                transactions::what_only_reads_cancels_no_switchover,
+                transactions::a_write_that_does_not_end_cancels_the_switchover_and_is_named,
+                transactions::a_write_that_waits_for_a_late_transaction_cancels_no_switchover,
+                transactions::the_programs_of_a_pooler_are_run_around_a_switchover,
             }
         }
     };

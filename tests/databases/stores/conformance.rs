@@ -53,7 +53,10 @@ impl Truth {
     fn fulfils(&self, request: &StoreRequest) -> bool {
         match request {
             StoreRequest::Fence(_) => !self.takes_writes,
-            StoreRequest::Probe(_) | StoreRequest::Rebuild(_) | StoreRequest::Restart => true,
+            StoreRequest::Probe(_)
+            | StoreRequest::Rebuild(_)
+            | StoreRequest::Restart
+            | StoreRequest::Verify => true,
             StoreRequest::Reach { goal, aspect } => match (goal, aspect) {
                 (_, Aspect::Position) => true,
                 (Goal::Primary(_), Aspect::Role | Aspect::Pause) => {
@@ -73,7 +76,10 @@ impl Truth {
 fn has_position(request: &StoreRequest) -> bool {
     match request {
         StoreRequest::Fence(_) => true,
-        StoreRequest::Probe(_) | StoreRequest::Rebuild(_) | StoreRequest::Restart => false,
+        StoreRequest::Probe(_)
+        | StoreRequest::Rebuild(_)
+        | StoreRequest::Restart
+        | StoreRequest::Verify => false,
         StoreRequest::Reach { goal, aspect } => match (goal, aspect) {
             (_, Aspect::Position | Aspect::Members) | (Goal::Idle, _) => true,
             (Goal::Primary(goal), Aspect::Pause) => goal.pause.is_some(),

@@ -377,6 +377,7 @@ pub fn candidate(node: Node, position: Position, data: Option<DataId>) -> Candid
         load: 0,
         leaves: false,
         lags: false,
+        differs: false,
         release: (1, 0),
         position,
         test_write: None,

@@ -172,9 +172,8 @@ pub(crate) fn make(
         handle: handle.clone(),
     };
     Ok(Driver {
-        reconciler: Reconciler::new(store),
         copies: Some(handle),
-        probe_times: None,
+        ..Reconciler::new(store).into()
     })
 }
 

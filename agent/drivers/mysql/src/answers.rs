@@ -116,8 +116,6 @@ pub(crate) struct Accounts {
 #[derive(Debug, Clone)]
 pub(crate) struct MissingTables {
     pub(crate) names: BTreeSet<String>,
-    /// Names the replica's own tables that cannot roll back a statement.
-    pub(crate) without_rollback: Option<String>,
     /// The primary's transactions after the listing.
     pub(crate) after: Gtids,
 }

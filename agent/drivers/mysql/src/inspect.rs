@@ -17,6 +17,7 @@ use crate::connection::{Connections, Connector, On, wrong_password};
 use crate::facts::dialect::Dialect;
 use crate::facts::row::{ResultSets, Row, rows};
 use crate::facts::status::{Replica, Status};
+use crate::facts::tables::list;
 use crate::facts::{CopyMethod, errant, variables};
 use crate::memory::report::log_filtered;
 use crate::read::checks::log_filter;
@@ -159,6 +160,9 @@ pub(crate) async fn profile(
             .extend(of_grants(&mut connections, dialect, &said).await);
         let passwordless = of_passwordless(&mut connections, dialect, settings).await;
         profile.lacks.extend(passwordless);
+        profile
+            .lacks
+            .extend(of_privileged(&mut connections, dialect, settings).await);
     }
     connections.log_out().await;
     Ok(profile)
@@ -192,21 +196,24 @@ async fn of_grants(
     said: &ResultSets,
 ) -> Option<InspectionFinding> {
     let own = rows(said, 0).first()?;
-    let shown = Vec::from_iter(rows(said, 1).iter().map(|row| row.first().to_owned()));
     let mut wanted = rights(dialect);
     wanted.extend(for_events(connections, dialect, own.text("version")).await);
-    let missing = grants(&wanted, &account_in(own), &shown);
-    let mut statements = vec![sql::advise_unlogged()];
-    statements.extend(own.is_on("sealed").then(sql::advise_unsealing));
-    (!missing.is_empty()).then(|| {
-        InspectionFinding::critical(
-            "the agent's account lacks privileges. Run this as an administrator",
-        )
-        .repaired_by([statements, missing].concat())
-    })
+    let what = "the agent's account lacks privileges. Run this as an administrator";
+    granting(&wanted, said)
+        .map(|statements| InspectionFinding::critical(what).repaired_by(statements))
 }
 
-/// Each way to log in, with its password unless that is salted, and each privilege on a schema.
+/// The statements that give the agent these rights. None if it has them.
+fn granting(wanted: &[Right], said: &ResultSets) -> Option<Vec<String>> {
+    let own = rows(said, 0).first()?;
+    let shown = Vec::from_iter(rows(said, 1).iter().map(|row| row.first().to_owned()));
+    let missing = grants(wanted, &account_in(own), &shown);
+    let mut statements = vec![sql::advise_unlogged()];
+    statements.extend(own.is_on("sealed").then(sql::advise_unsealing));
+    (!missing.is_empty()).then(|| [statements, missing].concat())
+}
+
+/// Each way to log in, with its password unless that is salted, and each privilege.
 fn accounts(answers: &ResultSets) -> BTreeMap<String, BTreeSet<String>> {
     let mut all = BTreeMap::<_, BTreeSet<_>>::new();
     for row in answers.iter().flatten() {
@@ -277,38 +284,37 @@ async fn no_account(connector: &Connector, user: &str, why: &str) -> InspectionF
     let statements = [
         vec![sql::advise_unlogged(), sql::advise_account(&account)],
         grants(&rights(dialect), &account, &[]),
-        grants(&[sql::SEES_ALL_TABLES], &account, &[]),
+        grants(&[sql::COMPARES], &account, &[]),
     ]
     .concat();
     InspectionFinding::critical(format!(
-        "the instance refuses the agent's login ({why}). If the account exists, check the password. If not, run this \
-         as an administrator"
+        "the instance refuses the agent's login ({why}). If the account exists, give its password to `tenure adopt` with \
+         --password-file. If not, run this as an administrator"
     ))
     .repaired_by(statements)
 }
 
-/// Warns of tables that a copy of all data would leave empty, or could leave out unnoticed.
+/// Warns of tables that a copy of all data would leave empty.
 async fn of_tables(
     connections: &Connections,
     method: CopyMethod,
     own: &Status,
-    account: &str,
 ) -> Result<Option<InspectionFinding>, Unreadable> {
     let tables = Tables::of(&connections.connector).await?;
     let left_behind = tables.left_behind_by(method, own.values.text("datadir").as_ref());
-    if let Some(why) = left_behind {
-        return Ok(Some(InspectionFinding::warning(format!(
+    Ok(left_behind.map(|why| {
+        InspectionFinding::warning(format!(
             "the agent would be unable to rebuild a replica, because {why}"
-        ))));
-    }
-    Ok((!tables.is_complete).then(|| {
-        let granting = grants(&[sql::SEES_ALL_TABLES], account, &[]);
-        InspectionFinding::warning(
-            "the agent may not see tables outside InnoDB, so it would not notice that a copy lacks one. Run this as an \
-             administrator",
-        )
-        .repaired_by([vec![sql::advise_unlogged()], granting].concat())
+        ))
     }))
+}
+
+/// Warns if the agent cannot compare data. `said` are the answers to [`sql::own_grants`].
+fn of_comparison(said: &ResultSets) -> Option<InspectionFinding> {
+    let what = "the agent may not read the data, so it would not notice that a replica differs. Run this as an \
+                administrator";
+    granting(&[sql::COMPARES], said)
+        .map(|statements| InspectionFinding::warning(what).repaired_by(statements))
 }
 
 /// What keeps a replica from being adopted beside its primary.
@@ -318,9 +324,18 @@ async fn of_primary(
     primary: &tenure_core::values::Endpoint,
 ) -> Option<InspectionFinding> {
     let why = match status(connections, On::Other(primary), own.dialect).await {
-        Ok(theirs) => errant::before_adoption(own, &theirs)?,
+        Ok(theirs) => {
+            let errant = errant::before_adoption(own, &theirs)?;
+            format!(
+                "{}. Save what you need of them, and run `{}` on this replica. That deletes its binary log. Tenure \
+                 then compares its rows with the primary's, and names those that differ",
+                errant::described(&errant),
+                sql::advise_forgetting(own, &errant)
+            )
+        }
         Err(why) => format!(
-            "the agent cannot inspect the primary {primary} ({why}). Prepare the primary first, with the same password"
+            "the agent cannot inspect the primary {primary} ({why}). Run `tenure adopt` on the primary's machine \
+             first, with the same password in --password-file"
         ),
     };
     Some(InspectionFinding::critical(why))
@@ -359,7 +374,6 @@ async fn read(
         )));
         return Ok(found);
     }
-    let account = account_in(&own);
     if let Some(missing) = of_grants(connections, dialect, &said).await {
         found.lacks.push(missing);
         return Ok(found);
@@ -390,7 +404,7 @@ async fn read(
     }
     let plain = own.loses_encryption().filter(|_| settings.tls.is_none());
     found.lacks.extend(plain.map(InspectionFinding::critical));
-    found.lacks.extend(of_accounts(connections, dialect).await?);
+    found.lacks.extend(of_comparison(&said));
     if let Some(primary) = found
         .follows
         .as_ref()
@@ -402,7 +416,7 @@ async fn read(
     }
     found
         .lacks
-        .extend(of_tables(connections, settings.copy_method(dialect), &own, &account).await?);
+        .extend(of_tables(connections, settings.copy_method(dialect), &own).await?);
     if settings.copy_method(dialect) == CopyMethod::MariadbBackup {
         found.lacks.extend(of_places(connections, &own).await?);
     }
@@ -451,33 +465,37 @@ async fn status(
     Ok(connections.status(on, dialect).await??)
 }
 
-/// Names the accounts that write past a fence, except those of the agent and of the installation.
-async fn of_accounts(
+/// Names the accounts that write past a fence, except those of the agent, of the installation and
+/// of the administrators. The lack of the right to look has a finding of its own.
+async fn of_privileged(
     connections: &mut Connections,
     dialect: Dialect,
-) -> Result<Option<InspectionFinding>, Unreadable> {
-    let all = connections
-        .query(On::Watching, &sql::privileged_accounts(dialect))
-        .await?
-        .concat();
-    let usual = ["root", "mysql", "mysql.session", "debian-sys-maint"]
-        .map(|user| format!("'{user}'@'localhost'"));
-    let is_usual = |account: &&str| {
-        usual.iter().any(|one| one == account)
-            || account.starts_with(&format!("'{}'@", connections.agent))
+    settings: &Settings,
+) -> Option<InspectionFinding> {
+    let query = sql::privileged_accounts(dialect);
+    let all = connections.query(On::Watching, &query).await.ok()?.concat();
+    let usual = ["root", "mysql", "mysql.session", "debian-sys-maint"];
+    let is_accepted = |account: &&str| {
+        let mut users = settings
+            .administrators
+            .iter()
+            .chain([&settings.login.username]);
+        let is_local = ["localhost", "127.0.0.1", "::1"].iter().any(|host| {
+            usual
+                .iter()
+                .any(|user| *account == format!("'{user}'@'{host}'"))
+        });
+        is_local || users.any(|user| account.starts_with(&format!("'{user}'@")))
     };
-    let named = Vec::from_iter(
-        all.iter()
-            .map(|row| row.first())
-            .filter(|account| !is_usual(account)),
-    )
-    .join(", ");
-    Ok((!named.is_empty()).then(|| {
-        InspectionFinding::warning(format!(
-            "{named} can write despite read_only, and so past a fence. If an application uses such an account, \
-             revoke SUPER, READ_ONLY ADMIN and CONNECTION_ADMIN from it"
-        ))
-    }))
+    let others = all
+        .iter()
+        .map(Row::first)
+        .filter(|account| !is_accepted(account));
+    let named = list(others.map(str::to_owned))?;
+    Some(InspectionFinding::warning(format!(
+        "{named} can write despite read_only, and so past a fence. Revoke SUPER, READ_ONLY ADMIN and \
+         CONNECTION_ADMIN. If no application uses such an account, you can list its user in `administrators` instead"
+    )))
 }
 
 /// Whether the instance is a primary that still has the channel from its time as a replica.

@@ -2,9 +2,10 @@
 //! instance.
 //!
 //! `read/` asks the instance, and `memory.rs` turns its `answers.rs` into `facts/`. `plan/` chooses
-//! each step from those, and `run/` takes it. Only `read/`, `run/` and this file do IO. `sql.rs`
-//! has every statement that the agent sends. `plan/rejoin.rs` tells what happens to an instance
-//! that returns with writes of its own.
+//! each step from those, and `run/` takes it. Only `read/`, `run/`, `compare/` and this file do IO.
+//! `sql.rs` has every statement that the agent sends. `plan/rejoin.rs` tells what happens to an
+//! instance that returns with writes of its own. `compare/` checks beside all that whether equal
+//! GTIDs mean equal data.
 //!
 //! # What it relies on
 //!
@@ -41,6 +42,7 @@
 
 mod answers;
 mod barrier;
+mod compare;
 mod connection;
 mod facts;
 mod inspect;
@@ -65,6 +67,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_agent::driver::clients::Poolers;
 use tenure_agent::driver::helper::Donor;
 use tenure_agent::driver::process::Supervisor;
 use tenure_agent::driver::process::pid::LocalProcess;
@@ -76,6 +79,7 @@ use tenure_client::store::{Purpose, StoreError, WriteAccess};
 use tenure_core::failover::store::{FenceKind, Observation};
 use tenure_core::values::Endpoint;
 
+use compare::Comparer;
 use connection::Connections;
 use facts::gtid::Gtids;
 use facts::status::Status;
@@ -118,6 +122,7 @@ struct Mysql {
     copier: LongStep<Endpoint, ()>,
     restarter: LongStep<(), ()>,
     lister: tables::Lister,
+    comparer: Comparer,
     /// The primary's tables when the latest copy began. None before the first copy of this agent
     /// process.
     copied_tables: Option<tables::Tables>,
@@ -142,7 +147,7 @@ impl Mysql {
         let writer = probe::RowWriter(connections.connector.by(settings.probe_login()));
         let endpoint = settings.endpoint.clone();
         let process = settings.process.clone();
-        let supervisor = Supervisor::new(
+        let mut supervisor = Supervisor::new(
             &instance,
             endpoint,
             process,
@@ -150,7 +155,11 @@ impl Mysql {
             connections.connector.clone(),
             writer,
         );
+        let poolers = Vec::from_iter(settings.pooler.clone());
+        supervisor.clients.poolers =
+            Poolers::new(poolers, settings.pause_within, notes.is_resume_due);
         let settings = Arc::new(settings);
+        let comparer = Comparer::new(&instance, Arc::clone(&settings), supervisor.fellows());
         let memory = Memory::new(Arc::clone(&settings), &instance.endpoint, notes.clone());
         let seconds = Duration::from_secs;
         Self {
@@ -166,6 +175,7 @@ impl Mysql {
             copier: LongStep::new(seconds(10), seconds(300)),
             restarter: LongStep::new(Duration::ZERO, Duration::ZERO),
             lister: tables::Lister::default(),
+            comparer,
             copied_tables: None,
             primary_reader: primary_gtids::PrimaryReader::default(),
             donor: None,
@@ -199,6 +209,7 @@ impl Mysql {
             Effect::Forget(Task::Keeping) => self.keeping.forget(),
             Effect::Forget(Task::Copying) => self.copier.forget(),
             Effect::Forget(Task::Listing) => self.lister = tables::Lister::default(),
+            Effect::Forget(Task::Comparing) => self.comparer.forget(),
             Effect::Inform(news) => tracing::info!("{news}"),
             Effect::Warn(warning) => tracing::warn!("{warning}"),
         }
@@ -266,6 +277,22 @@ impl Database for Mysql {
         } else {
             supervisor.saw(seen, None);
         }
+        supervisor.clients.report(seen);
+        let may_be_paused = supervisor.clients.poolers.may_be_paused();
+        self.comparer.report(reading.running(), seen);
+        let outvoted = self.comparer.outvoted();
+        self.remember(|memory, _| {
+            memory.note_poolers(may_be_paused);
+            memory.note_outvoted(outvoted);
+        });
+    }
+
+    fn verify(&mut self) -> Result<(), StoreError> {
+        self.comparer.verify()
+    }
+
+    fn maintained(&mut self) {
+        self.comparer.maintained();
     }
 
     async fn restart(&mut self, access: &WriteAccess) -> Result<(), StoreError> {

@@ -34,6 +34,7 @@ use std::time::Duration;
 use tenure_agent::driver::former_primary::OldClients;
 use tenure_agent::driver::health::{ConnectionLimit, Wait};
 use tenure_agent::driver::rejoin::RejoinPermit;
+use tenure_agent::driver::settings::OnDiverged;
 use tenure_client::store::StoreError;
 use tenure_core::failover::store::{Aspect, Goal};
 use tenure_core::records::TestWrite;
@@ -84,8 +85,6 @@ pub(crate) struct Memory {
     limit: LimitWatch,
     checks: Checks,
     earlier: Earlier,
-    /// Names the tables that may have half a statement, because the server has stopped as primary.
-    half_written: Option<String>,
     copying: Option<Copying>,
     /// As [`crate::facts::CopyFacts::has_ended`].
     has_copy_ended: bool,
@@ -131,6 +130,8 @@ pub(crate) enum Task {
     Keeping,
     Copying,
     Listing,
+    /// Compares definitions and rows.
+    Comparing,
 }
 
 /// The part of a goal that changes in a failover.
@@ -228,7 +229,6 @@ impl Memory {
             limit: LimitWatch::default(),
             checks: Checks::default(),
             earlier: Earlier::default(),
-            half_written: None,
             copying: None,
             has_copy_ended: false,
             effects: Vec::new(),
@@ -254,6 +254,32 @@ impl Memory {
     pub(crate) fn needs_accounts(&self, goal: &Goal, aspect: Aspect) -> bool {
         let is_due = aspect == Aspect::Members || (aspect == Aspect::Role && !self.is_set_up());
         is_due && matches!(goal, Goal::Primary(_))
+    }
+
+    pub(crate) fn note_poolers(&mut self, may_be_paused: bool) {
+        self.notes.is_resume_due = may_be_paused;
+    }
+
+    /// Notes in what the replica alone differs. It is rebuilt for that only if its old data stay.
+    /// Once it has asked to leave the members, it goes on.
+    pub(crate) fn note_outvoted(&mut self, what: Option<String>) {
+        let keeps_old_data = self
+            .dialect
+            .is_some_and(|dialect| self.settings.copy_method(dialect).keeps_old_data());
+        let may_rebuild = keeps_old_data
+            && self.can_replace_data()
+            && self.settings.on_diverged == OnDiverged::SaveAndResync;
+        if self.notes.needs_copy.is_none() {
+            self.notes.outvoted = what.filter(|_| may_rebuild);
+        }
+    }
+
+    fn can_replace_data(&self) -> bool {
+        let settings = &self.settings;
+        self.dialect != Some(Dialect::MariaDb)
+            || settings.reclone.is_some()
+            || settings.helper.is_some()
+            || settings.process.start.is_some()
     }
 
     // ----- Requests -----
@@ -322,6 +348,7 @@ impl Memory {
                 self.note_rejoin(permit);
                 self.begin_attach(&facts.own, *epoch, primary);
             }
+            (Step::HoldClients(_), _) => self.notes.is_resume_due = self.settings.pooler.is_some(),
             (Step::AskForCopy(need), _) => self.notes.needs_copy = Some(*need),
             (Step::Copy(..), _) => self.has_copy_ended = false,
             _ => {}

@@ -2,11 +2,13 @@
 
 use std::num::NonZeroU64;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
 use tenure_core::values::{Endpoint, Period};
 
+use tenure_agent::driver::clients::{Pooler, PoolerPrograms};
 use tenure_agent::driver::helper::{CopyLogin, Donor, Helper};
 use tenure_agent::driver::net::PortOwner;
 use tenure_agent::driver::settings::{
@@ -38,6 +40,11 @@ struct RawSettings {
     apply_within: Period,
     /// Accounts that read the binary log and acknowledge nothing, such as those of change capture.
     readers: Vec<String>,
+    administrators: Vec<String>,
+    not_compared: Vec<String>,
+    pause: Option<Vec<String>>,
+    resume: Option<Vec<String>>,
+    pause_within: Period,
     helper: Option<Helper>,
     on_restart: OnRestart,
     backup: Option<Vec<String>>,
@@ -56,6 +63,11 @@ impl Default for RawSettings {
             replication_password_file: None,
             apply_within: Period::from_millis(2_000),
             readers: Vec::new(),
+            administrators: Vec::new(),
+            not_compared: Vec::new(),
+            pause: None,
+            resume: None,
+            pause_within: Period::from_millis(2_000),
             helper: None,
             on_restart: OnRestart::Fence,
             backup: None,
@@ -98,6 +110,13 @@ pub(crate) struct Settings {
     /// Accounts that may stay attached although they are not members, because they acknowledge
     /// nothing.
     pub(crate) readers: Vec<String>,
+    /// The users that may write past a fence, because no application logs in as them.
+    pub(crate) administrators: Vec<String>,
+    /// The schemas, and the things in them as `SCHEMA.NAME`, that may differ between the instances.
+    not_compared: Vec<String>,
+    pub(crate) pooler: Option<Arc<dyn Pooler>>,
+    /// The timeout of each call of the pooler.
+    pub(crate) pause_within: Duration,
     pub(crate) save_dir: PathBuf,
     pub(crate) saved_bytes_max: u64,
     /// None if the agent works on the server's files itself.
@@ -129,6 +148,11 @@ impl Settings {
     /// Whether the operator has listed this in `may_differ`.
     pub(crate) fn accepts(&self, risk: &str) -> bool {
         self.may_differ.iter().any(|name| name == risk)
+    }
+
+    /// Whether the operator has listed this in `not_compared`.
+    pub(crate) fn leaves_out(&self, name: &str) -> bool {
+        self.not_compared.iter().any(|listed| listed == name)
     }
 
     /// The login of the progress probe.
@@ -189,6 +213,10 @@ impl Settings {
             apply_within: within("apply_within", raw.apply_within, 10, 60_000)?,
             on_diverged: common.on_diverged,
             readers: raw.readers,
+            administrators: raw.administrators,
+            not_compared: raw.not_compared,
+            pooler: PoolerPrograms::parse(&instance.service, raw.pause, raw.resume)?,
+            pause_within: within("pause_within", raw.pause_within, 10, 60_000)?,
             saved_bytes_max: common.saved_bytes_max,
             save_dir: common.save_dir,
             helper: raw.helper,

@@ -1,7 +1,7 @@
-//! All SQL that the agent ever sends to MariaDB or MySQL, in one file that a DBA can audit.
+//! All SQL that the agent ever sends to MariaDB or MySQL, in one module that a DBA can audit.
 //!
-//! A connection accepts only a [`Query`] or a [`Change`], and only this file can construct them.
-//! The file has three sections:
+//! A connection accepts only a [`Query`] or a [`Change`], and only this module can construct them.
+//! `sql/compare.rs` has the reads that compare data. This file has three sections:
 //!
 //! 1. **Reads** change nothing beyond the agent's own session.
 //! 2. **Writes** change the server, its data or the sessions of others.
@@ -20,6 +20,8 @@
 //! Each entry names the privileges that it needs. Where two are separated by a slash, the first is
 //! MariaDB's and the second is MySQL's. An entry that names none needs none. Besides these
 //! statements, `mariadb-backup` sends its own under the agent's account.
+
+pub(crate) mod compare;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -265,8 +267,8 @@ pub(crate) fn profile(variables: &[&str]) -> Query {
 
 /// The accounts that can log in from other machines, except those for replication and the agent's.
 /// Each row has one thing that an account needs: its login, with a checksum of its password unless
-/// that is salted, or its rights to the rows of one schema or of all. The checksum of a salted
-/// password has a column of its own.
+/// that is salted, its rights to one schema, table, column or routine, or a role. The checksum of a
+/// salted password has a column of its own.
 ///
 /// Needs `SELECT` on `mysql.*`.
 pub(crate) fn open_accounts(dialect: Dialect, agent: &str) -> Query {
@@ -280,13 +282,31 @@ pub(crate) fn open_accounts(dialect: Dialect, agent: &str) -> Query {
         "User NOT LIKE 'tenure-%' AND User NOT IN ('', {}) AND Host NOT IN ('', 'localhost', '127.0.0.1', '::1', @@hostname)",
         literal(agent)
     );
-    let rights = "Select_priv, Insert_priv, Update_priv, Delete_priv, Execute_priv";
+    let rights = "Select_priv, Insert_priv, Update_priv, Delete_priv, Execute_priv, Create_priv, Drop_priv, \
+         Alter_priv, Index_priv, Lock_tables_priv, Create_tmp_table_priv, Trigger_priv";
+    let roles = match dialect {
+        Dialect::MariaDb => "(SELECT User, Host, Role FROM mysql.roles_mapping) AS roles",
+        Dialect::MySql => {
+            "(SELECT TO_USER AS User, TO_HOST AS Host, FROM_USER AS Role FROM mysql.role_edges) AS roles"
+        }
+    };
+    let granted = [
+        (&*format!("Db, {rights}"), "mysql.db"),
+        ("Db, Table_name, CRC32(Table_priv)", "mysql.tables_priv"),
+        ("Db, Table_name, Column_name, CRC32(Column_priv)", "mysql.columns_priv"),
+        ("Db, CRC32(Routine_name), CRC32(Proc_priv)", "mysql.procs_priv"),
+        ("Role", roles),
+    ]
+    .map(|(what, from)| {
+        format!("SELECT CONCAT(User, '@', Host) AS account, CONCAT_WS(' ', {what}) AS has FROM {from} WHERE {remote}")
+    });
     query(format!(
         "SELECT CONCAT(User, '@', Host) AS account, CONCAT_WS(' ', {rights}, \
          IF(plugin = 'mysql_native_password', CRC32(authentication_string), 0)) AS has, \
          IF(plugin = 'mysql_native_password', '', CRC32(authentication_string)) AS salted \
          FROM mysql.user WHERE {remote} AND {unlocked} AND password_expired = 'N' AND Repl_slave_priv = 'N'; \
-         SELECT CONCAT(User, '@', Host) AS account, CONCAT_WS(' ', Db, {rights}) AS has FROM mysql.db WHERE {remote}"
+         {}",
+        granted.join("; ")
     ))
 }
 
@@ -419,6 +439,36 @@ pub(crate) fn appliers_and_clients(agent: &str) -> Query {
         "SELECT ID AS id FROM information_schema.PROCESSLIST \
          WHERE USER = 'system user' AND COMMAND IN ('Slave_SQL', 'Slave_worker', 'Query'); {clients}"
     ))
+}
+
+/// The sessions of applications, and then InnoDB's report, which names those in a transaction.
+/// `INNODB_TRX` would not do, because it is not renewed while somebody keeps reading it.
+pub(crate) fn sessions(agent: &str) -> Query {
+    let agent = literal(agent);
+    query(format!(
+        "SELECT ID AS id, USER AS user, HOST AS host, COMMAND AS command, STATE AS state, LEFT(INFO, 4000) AS statement \
+         FROM information_schema.PROCESSLIST WHERE COMMAND NOT LIKE 'Binlog Dump%' AND COMMAND <> 'Daemon' \
+         AND USER NOT IN ({agent}, 'system user', 'event_scheduler', 'unauthenticated user') \
+         AND USER NOT LIKE 'tenure-%' ORDER BY TIME DESC; SHOW ENGINE INNODB STATUS"
+    ))
+}
+
+/// Whether the lock of a pause waits for another session.
+pub(crate) fn is_pause_held_up() -> Query {
+    query(format!(
+        "SELECT 1 FROM information_schema.PROCESSLIST WHERE ID = IS_USED_LOCK('{PAUSE_LOCK}') AND STATE LIKE 'Waiting for%'"
+    ))
+}
+
+/// The sessions of MySQL that are in a transaction. InnoDB's report leaves out those that have only
+/// read.
+///
+/// Needs [`COMPARES`].
+pub(crate) fn transactions() -> Query {
+    query(
+        "SELECT PROCESSLIST_ID AS id, EVENT_ID AS began FROM performance_schema.events_transactions_current \
+         JOIN performance_schema.threads USING (THREAD_ID) WHERE STATE = 'ACTIVE'",
+    )
 }
 
 /// MariaDB's receiver threads, which the agent kills so that they stop at once.
@@ -627,7 +677,8 @@ pub(crate) fn own_grants() -> Query {
     )
 }
 
-/// The accounts that can write past a fence.
+/// The accounts that can write past a fence, except the `root` that an installation makes for its
+/// own host.
 ///
 /// Needs `SELECT` on `mysql.*`.
 pub(crate) fn privileged_accounts(dialect: Dialect) -> Query {
@@ -635,7 +686,8 @@ pub(crate) fn privileged_accounts(dialect: Dialect) -> Query {
         // Only this table has the roles too. The bits are those of SUPER and READ_ONLY ADMIN.
         Dialect::MariaDb => {
             "SELECT CONCAT(QUOTE(User), '@', QUOTE(Host)) FROM mysql.global_priv \
-             WHERE CAST(JSON_VALUE(Priv, '$.access') AS UNSIGNED) & (1 << 15 | 1 << 33)"
+             WHERE CAST(JSON_VALUE(Priv, '$.access') AS UNSIGNED) & (1 << 15 | 1 << 33) \
+             AND NOT (User = 'root' AND Host = LOWER(@@hostname))"
         }
         Dialect::MySql => {
             "SELECT DISTINCT GRANTEE FROM information_schema.USER_PRIVILEGES \
@@ -644,7 +696,7 @@ pub(crate) fn privileged_accounts(dialect: Dialect) -> Query {
     })
 }
 
-// ----- Schemas, tables and files. The agent never reads a row of an application. -----
+// ----- Schemas, tables and files -----
 
 /// The schemas that not every server has. A server without any has no data to lose.
 ///
@@ -693,7 +745,7 @@ pub(crate) fn own_columns() -> Query {
 ///
 /// The server shows InnoDB's tables with `PROCESS` alone, and the names of partitions go on after a
 /// `#`. The third query says whether the account sees all other tables too, which needs
-/// [`SEES_ALL_TABLES`]. The last gives the GTIDs.
+/// one of [`COMPARES`]. The last gives the GTIDs.
 pub(crate) fn tables(dialect: Dialect) -> Query {
     let of_innodb = innodb_tables(dialect);
     let logged = match dialect {
@@ -1235,17 +1287,20 @@ pub(crate) fn remove_channel(dialect: Dialect, name: &str) -> Change {
     })
 }
 
+fn delete_binary_logs(own: &Status) -> Change {
+    if own.dialect == Dialect::MySql && at_least(own.values.text("version"), (8, 4)) {
+        change("RESET BINARY LOGS AND GTIDS")
+    } else {
+        change("RESET MASTER")
+    }
+}
+
 /// **Destructive.** Deletes the binary logs and the relay logs, and sets the GTIDs. `state` is
 /// MariaDB's `gtid_binlog_state`.
 ///
 /// MariaDB also needs `REPLICATION MASTER ADMIN`.
 pub(crate) fn reset_gtids(own: &Status, state: &str, gtids: &Gtids) -> Change {
-    let mut all = vec![forget_primary(own.dialect)];
-    if own.dialect == Dialect::MySql && at_least(own.values.text("version"), (8, 4)) {
-        all.push(change("RESET BINARY LOGS AND GTIDS"));
-    } else {
-        all.push(change("RESET MASTER"));
-    }
+    let mut all = vec![forget_primary(own.dialect), delete_binary_logs(own)];
     match own.dialect {
         // The position comes first, so that an interruption leaves an empty log, which the agent
         // notices.
@@ -1639,9 +1694,10 @@ pub(crate) fn advise_unsealing() -> String {
     format!("{};", allow_administrators().0)
 }
 
-/// Without this right the agent works, but sees only InnoDB's tables when it verifies a copy.
-pub(crate) const SEES_ALL_TABLES: Right = Right {
-    privileges: "REFERENCES",
+/// Without these privileges the agent works, but compares no data, and sees only InnoDB's tables
+/// when it verifies a copy. Each shows a kind of definition.
+pub(crate) const COMPARES: Right = Right {
+    privileges: "SELECT, REFERENCES, SHOW VIEW, TRIGGER",
     scope: "*.*",
     option: "",
 };
@@ -1684,6 +1740,22 @@ pub(crate) fn advise_channel_removal(dialect: Dialect, name: &str) -> String {
         "" => forget_primary(dialect).0,
         name => remove_channel(dialect, name).0,
     }
+}
+
+/// Takes errant transactions out of a replica's history. Their rows stay.
+pub(crate) fn advise_forgetting(own: &Status, errant: &Gtids) -> String {
+    let forgetting = match own.dialect {
+        Dialect::MariaDb => delete_binary_logs(own).0,
+        Dialect::MySql => format!(
+            "SET @shared = GTID_SUBTRACT(@@gtid_executed, '{errant}'); {}; SET GLOBAL gtid_purged = @shared",
+            delete_binary_logs(own).0
+        ),
+    };
+    let (stop, start) = (
+        stop_replication(own.dialect),
+        start_replication(own.dialect),
+    );
+    format!("{}; {forgetting}; {}", stop.0, start.0)
 }
 
 /// Makes a replica follow by GTID, and no longer by file and position.

@@ -37,6 +37,7 @@ mod machine;
 mod memory;
 #[cfg(test)]
 mod model;
+mod pgbouncer;
 mod plan;
 mod read;
 #[cfg(test)]
@@ -50,6 +51,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_agent::driver::clients::Poolers;
 use tenure_agent::driver::health::Every;
 use tenure_agent::driver::process::Supervisor;
 use tenure_agent::driver::shell::{self, Database, DriverMemory as _, Machine, Shell, Tasks};
@@ -111,13 +113,18 @@ fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsErro
     let exit = ExitProof::new(connector.clone());
     exit.watch(notes.postmaster.as_ref(), false);
     let writer = run::probe::MessageWriter::new(connector.clone());
-    let supervisor = Supervisor::new(
+    let mut supervisor = Supervisor::new(
         &settings.instance,
         connector.endpoint.clone(),
         settings.common.process.clone(),
         TIME_LIMIT,
         exit.clone(),
         writer.clone(),
+    );
+    supervisor.clients.poolers = Poolers::new(
+        settings.poolers.clone(),
+        settings.pause_within,
+        notes.is_resume_due,
     );
     let memory = Memory::new(Arc::clone(&settings), notes);
     let postgres = Postgres {
@@ -195,6 +202,9 @@ impl Database for Postgres {
             supervisor.position = seen.position.clone();
         }
         supervisor.saw(seen, process);
+        supervisor.clients.report(seen);
+        let may_be_paused = supervisor.clients.poolers.may_be_paused();
+        self.remember(|memory, _| memory.note_poolers(may_be_paused));
     }
 
     async fn answers(&mut self, primary: &Endpoint) -> bool {

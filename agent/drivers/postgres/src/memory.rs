@@ -120,7 +120,6 @@ pub(crate) struct Memory {
     is_fenced: bool,
     /// The position after the fence of a switchover, and until when the exit stays unreported.
     handed_over: Option<(Position, Moment)>,
-    pooler_paused_until: Option<Moment>,
     /// The primary that this instance has followed until its promotion, while that is to be fenced.
     former: Option<Endpoint>,
     /// The epoch of the running copy.
@@ -148,13 +147,11 @@ impl Memory {
                 is_left_stopped: false,
                 is_slow_to_open: false,
                 lacks_slot: false,
-                is_pooler_paused: false,
             },
             process: OfProcess::default(),
             epoch: None,
             is_fenced: false,
             handed_over: None,
-            pooler_paused_until: None,
             former: None,
             fetching: None,
             primary: None,
@@ -228,11 +225,13 @@ impl Memory {
         self.process.taken_timelines = taken;
     }
 
+    pub(crate) fn note_poolers(&mut self, may_be_paused: bool) {
+        self.known.notes.is_resume_due = may_be_paused;
+    }
+
     /// Turns the answers into facts.
     pub(crate) fn interpret(&mut self, answers: Answers, now: Moment) -> Reading {
         self.known.jobs.pass(now);
-        self.pooler_paused_until.take_if(|until| now >= *until);
-        self.known.is_pooler_paused = self.pooler_paused_until.is_some();
         self.handed_over.take_if(|(_, until)| now >= *until);
         let is_starting = matches!(answers, Answers::Other(ServerState::Starting, _));
         self.starting_since = is_starting.then(|| self.starting_since.unwrap_or(now));
@@ -397,9 +396,7 @@ impl Memory {
         if process.is_writable {
             self.is_fenced = false;
             notes.own_timeline = status.timeline;
-            // The former primary's agent may have died with the pooler paused.
-            let is_promoted = process.promotion.take().is_some();
-            notes.is_resume_due |= is_promoted && self.known.settings.pooler.is_some();
+            process.promotion = None;
         } else {
             notes.runs.settle_fence();
         }

@@ -2,19 +2,23 @@
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use serde::Deserialize;
+use tenure_agent::driver::clients::{Pooler, PoolerPrograms};
 use tenure_agent::driver::helper::Helper;
 use tenure_agent::driver::net::host_and_port;
 use tenure_agent::driver::settings::{
-    CommonSettings, StoreDefaults, StoreLogin, program, read_secret, within,
+    CommonSettings, StoreDefaults, StoreLogin, read_secret, within,
 };
 use tenure_agent::driver::{InstanceAt, SettingsError};
 use tenure_core::values::{Endpoint, Period};
 
 use crate::conninfo;
+
+use crate::pgbouncer::PgBouncer;
 
 const DEFAULTS: StoreDefaults = StoreDefaults {
     answer_within: Period::from_millis(1_000),
@@ -37,6 +41,7 @@ struct RawSettings {
     helper: Option<Helper>,
     unit: Option<String>,
     slots: Vec<String>,
+    pooler: Option<OneOrMany>,
     pause: Option<Vec<String>>,
     resume: Option<Vec<String>>,
     pause_within: Period,
@@ -56,6 +61,7 @@ impl Default for RawSettings {
             helper: None,
             unit: None,
             slots: Vec::new(),
+            pooler: None,
             pause: None,
             resume: None,
             pause_within: Period::from_millis(2_000),
@@ -71,12 +77,11 @@ impl Default for RawSettings {
 /// A user's name and password.
 pub(crate) type Login = StoreLogin<String>;
 
-/// The operator's programs that hold the clients of a pooler back, and let them go on.
-#[derive(Debug)]
-pub(crate) struct Pooler {
-    pub(crate) pause: Vec<String>,
-    pub(crate) resume: Vec<String>,
-    pub(crate) within: Duration,
+#[derive(Debug, Deserialize)]
+#[serde(untagged, expecting = "an address in quotes, or a list of them")]
+enum OneOrMany {
+    One(String),
+    Many(Vec<String>),
 }
 
 /// The checked settings.
@@ -92,7 +97,9 @@ pub(crate) struct Settings {
     pub(crate) unit: Option<String>,
     /// The operator's physical slots that every instance is to have.
     pub(crate) slots: Vec<String>,
-    pub(crate) pooler: Option<Pooler>,
+    pub(crate) poolers: Vec<Arc<dyn Pooler>>,
+    /// The timeout of each call of a pooler.
+    pub(crate) pause_within: Duration,
     /// How long the fast shutdown of a switchover may take, before it becomes an immediate one.
     pub(crate) shutdown_within: Duration,
     /// How fast a copy of all data may be. 0 for no limit.
@@ -129,29 +136,31 @@ impl Settings {
                 raw.copy_mib_per_second
             )));
         }
-        let pooler = match (raw.pause, raw.resume) {
-            (None, None) => None,
-            (Some(pause), Some(resume)) => Some(Pooler {
-                pause: program("pause", pause)?,
-                resume: program("resume", resume)?,
-                within: within("pause_within", raw.pause_within, 10, 60_000)?,
-            }),
-            (Some(_), None) | (None, Some(_)) => {
-                let why = "only one of pause and resume is set. Set both or neither";
-                return Err(SettingsError(why.to_owned()));
-            }
+        let login = Login {
+            username: raw.username,
+            password,
         };
+        let mut poolers = Vec::from_iter(PoolerPrograms::parse(
+            &instance.service,
+            raw.pause,
+            raw.resume,
+        )?);
+        let addresses = raw.pooler.map_or_default(|pooler| match pooler {
+            OneOrMany::One(address) => vec![address],
+            OneOrMany::Many(addresses) => addresses,
+        });
+        for address in addresses {
+            poolers.push(Arc::new(PgBouncer::parse(&address, &common, &login)?));
+        }
         Ok(Self {
             instance,
             common,
-            login: Login {
-                username: raw.username,
-                password,
-            },
+            login,
             helper: raw.helper,
             unit: raw.unit,
             slots: raw.slots,
-            pooler,
+            poolers,
+            pause_within: within("pause_within", raw.pause_within, 10, 60_000)?,
             shutdown_within: within("shutdown_within", raw.shutdown_within, 100, 600_000)?,
             copy_mib_per_second: raw.copy_mib_per_second,
             guard_dir: raw.guard.then_some(guard_dir(&raw.guard_dir)?),

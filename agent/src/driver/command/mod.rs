@@ -112,6 +112,7 @@ pub(super) fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, S
             .with_presence(watch),
         copies,
         probe_times: None,
+        ties: super::Ties::default(),
     })
 }
 

@@ -170,7 +170,10 @@ impl Deposal {
     #[must_use]
     pub fn is_ended_by_request(request: &StoreRequest) -> bool {
         match request {
-            StoreRequest::Fence(_) | StoreRequest::Rebuild(_) | StoreRequest::Restart => true,
+            StoreRequest::Fence(_)
+            | StoreRequest::Rebuild(_)
+            | StoreRequest::Restart
+            | StoreRequest::Verify => true,
             StoreRequest::Reach { goal, aspect } => {
                 *aspect == Aspect::Role && !matches!(goal, Goal::Primary(_))
             }

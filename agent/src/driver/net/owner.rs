@@ -35,6 +35,17 @@ impl PortOwner {
         }
     }
 
+    /// For a pooler of the same instance.
+    #[must_use]
+    pub fn of_pooler(&self, endpoint: &Endpoint) -> Self {
+        let port = Address::of(endpoint).port;
+        Self {
+            endpoint: endpoint.clone(),
+            file: self.file.with_file_name(format!("{FILE}-{port}")),
+            known: Arc::default(),
+        }
+    }
+
     /// Succeeds if `endpoint` may get the password. Only TLS can check another machine, or a port
     /// that the firewall leads into a container.
     ///

@@ -110,7 +110,8 @@ impl LastSeen {
             StoreRequest::Reach { .. }
             | StoreRequest::Probe(_)
             | StoreRequest::Rebuild(_)
-            | StoreRequest::Restart => last.role,
+            | StoreRequest::Restart
+            | StoreRequest::Verify => last.role,
         };
     }
 

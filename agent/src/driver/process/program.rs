@@ -99,3 +99,30 @@ pub async fn run(errand: CommandSpec<'_>) -> Result<CommandOutput, StoreError> {
         complaint: Vec::from_iter(complaint.split_whitespace()).join(" "),
     })
 }
+
+/// Runs a program whose output matters only if it fails.
+///
+/// # Errors
+/// As for [`run`], or the program has failed.
+pub async fn run_to_success(
+    argv: &[String],
+    environment: &[(&str, String)],
+    within: Duration,
+) -> Result<(), StoreError> {
+    const OUTPUT_MAX: usize = 64 * 1024;
+    let ran = run(CommandSpec {
+        argv,
+        verb: None,
+        environment,
+        within,
+        output_max: OUTPUT_MAX,
+    });
+    let ran = ran.await?;
+    match ran.status.success() {
+        true => Ok(()),
+        false => Err(StoreError::Local {
+            what: ran.ending(),
+            why: ran.complaint,
+        }),
+    }
+}

@@ -10,6 +10,7 @@ use tenure_client::store::{
 use tenure_core::failover::{Presence, Writes};
 use tenure_core::records::Health;
 use tenure_core::values::{Endpoint, Epoch, Note, Position};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::exit::{Canary, ExitSign, ExitWatch};
@@ -17,11 +18,12 @@ use super::last_seen::LastSeen;
 use super::pid::LocalProcess;
 use super::program::{CommandSpec, run};
 use super::start::{StartFacts, Starter};
+use crate::driver::clients::Clients;
 use crate::driver::former_primary::Deposer;
 use crate::driver::health::{Probe, ProbeTimes, ProbeWriter, Readiness};
 use crate::driver::net::{Address, ConnectionError, by_address};
 use crate::driver::settings::ProcessSettings;
-use crate::driver::{DriverFuture, InstanceAt};
+use crate::driver::{DriverFuture, Fellows, InstanceAt, Ties};
 
 /// How long a process may take to exit after the agent has stopped or killed it.
 const GONE_WITHIN: Duration = Duration::from_secs(5);
@@ -52,6 +54,9 @@ pub enum KillOrder {
 pub struct Supervisor {
     /// Where the agent reaches the instance.
     endpoint: Endpoint,
+    /// Where everybody else does.
+    published: Endpoint,
+    fellows: watch::Sender<Fellows>,
     settings: ProcessSettings,
     presence: PresenceSender,
     /// The tasks need a tokio runtime, so their first use starts them.
@@ -73,6 +78,8 @@ pub struct Supervisor {
     pub readiness: Readiness,
     /// After a promotion: the fence of the primary before.
     pub deposer: Deposer,
+    /// The poolers and the proxies, which hold the applications back in a switchover.
+    pub clients: Clients,
     /// Until when the instance may hold writes back on purpose.
     pub quiesced_until: Option<Instant>,
     /// The instance's position at the latest observation that it answered.
@@ -95,6 +102,9 @@ impl Supervisor {
         let prover = canary.clone();
         Self {
             endpoint,
+            published: instance.endpoint.clone(),
+            fellows: watch::Sender::default(),
+            clients: Clients::default(),
             presence: PresenceSender::new(),
             tasks: None,
             probe_times: times.clone(),
@@ -140,6 +150,18 @@ impl Supervisor {
         &self.tasks().probe
     }
 
+    pub(crate) fn ties(&self) -> Ties {
+        Ties {
+            gatekeeper: self.clients.gatekeeper.clone(),
+            fellows: self.fellows.clone(),
+        }
+    }
+
+    /// What the log says of the other instances.
+    pub fn fellows(&self) -> watch::Receiver<Fellows> {
+        self.fellows.subscribe()
+    }
+
     /// How long the test writes take.
     pub fn probe_times(&self) -> ProbeTimes {
         self.probe_times.clone()
@@ -157,12 +179,16 @@ impl Supervisor {
     /// Another agent manages the instance.
     pub async fn accept(&mut self, request: &mut StoreRequest) -> Result<(), StoreError> {
         self.deposer.hear(request);
+        self.clients.hear(request, &self.published);
         self.readiness.allows()?;
         self.tasks();
         self.managed |= match request {
             StoreRequest::Reach { aspect, .. } => *aspect != Aspect::Position,
             StoreRequest::Fence(_) => true,
-            StoreRequest::Probe(_) | StoreRequest::Rebuild(_) | StoreRequest::Restart => false,
+            StoreRequest::Probe(_)
+            | StoreRequest::Rebuild(_)
+            | StoreRequest::Restart
+            | StoreRequest::Verify => false,
         };
         if !self.settings.needs_host_names {
             by_address(request, self.settings.connect_within).await;
@@ -173,6 +199,7 @@ impl Supervisor {
     /// Notes that a request was fulfilled.
     pub fn fulfilled(&mut self, request: &StoreRequest) {
         self.last_seen.fulfilled(request);
+        self.clients.fulfilled(request);
     }
 
     /// Records an observation. `process` is the id of a process on this machine. If a long command

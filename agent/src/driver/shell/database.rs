@@ -89,6 +89,17 @@ pub trait Database: Tasks {
         access: &WriteAccess,
     ) -> impl Future<Output = Result<(), StoreError>> + Send;
 
+    /// As [`Store::verify`](tenure_client::Store::verify).
+    ///
+    /// # Errors
+    /// Why the comparison has not begun. A retry is safe.
+    fn verify(&mut self) -> Result<(), StoreError> {
+        Err(StoreError::not_compared())
+    }
+
+    /// As [`Store::maintained`](tenure_client::Store::maintained).
+    fn maintained(&mut self) {}
+
     /// As [`Store::changed`](tenure_client::Store::changed).
     fn changed(&mut self) -> impl Future<Output = ()> + Send {
         std::future::pending()

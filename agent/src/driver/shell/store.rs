@@ -33,7 +33,9 @@ where
     let run = shell.memory().reported_run();
     let presence = shell.supervisor().presence();
     let probe_times = Some(shell.supervisor().probe_times());
+    let ties = shell.supervisor().ties();
     Driver {
+        ties,
         reconciler: Reconciler::new(Driven::new(database))
             .after_run(run)
             .with_log(intents)
@@ -101,6 +103,14 @@ where
 
     async fn restart(&mut self, access: &WriteAccess) -> Result<(), StoreError> {
         self.database.restart(access).await
+    }
+
+    fn verify(&mut self) -> Result<(), StoreError> {
+        self.database.verify()
+    }
+
+    fn maintained(&mut self) {
+        self.database.maintained();
     }
 
     async fn changed(&mut self) {

@@ -43,6 +43,8 @@ pub(super) enum Obstacle {
     Unconfirmed(Endpoint, #[source] Unconfirmed),
     #[error("{0} lost its role or its health")]
     Dropped(Endpoint),
+    #[error("the primary {0} is being moved")]
+    Switching(Endpoint),
     #[error("no instance responds")]
     Silence,
     #[error("the agents have not said yet whether {0} has the service's data")]
@@ -172,6 +174,10 @@ impl Proxy {
         durability: Option<&Durability>,
         obstacle: &mut Option<Obstacle>,
     ) -> Result<Upstream, Obstacle> {
+        let switching = || Obstacle::Switching(target.clone());
+        if self.gate.is_closed(target) {
+            return Err(switching());
+        }
         let output_commit = match durability {
             Some(durability) => Some(
                 self.passed_output_commit(target, durability, obstacle)
@@ -185,7 +191,8 @@ impl Proxy {
             Obstacle::Unreachable(target.clone(), why)
         })?;
         let dialer = self.dialer.clone();
-        let upstream = Upstream::new(target.clone(), stream, output_commit, dialer);
+        let upstream = Upstream::new(target.clone(), stream, output_commit, dialer, &self.gate);
+        let upstream = upstream.ok_or_else(switching)?;
         // The instance may have gone away while the proxy was connecting.
         if durability.is_none() {
             self.require_voucher(target)?;

@@ -86,14 +86,14 @@ impl Instance {
         self.proven().follows_in()
     }
 
-    /// Without a directive, as after a restart of the agent, the store's own estimate and the
-    /// default limit decide.
+    /// Whether the replica must get no reads. Without a directive, as after a restart of the agent,
+    /// the store's own estimate and the default limit decide.
     pub(super) fn lags(&self) -> bool {
         let limit = crate::records::PrimaryPolicy::default().max_lag();
         let is_late = self.report.seen.facts.apply_lag >= Some(limit);
-        self.directive
-            .as_ref()
-            .map_or(is_late, |directive| directive.lags)
+        let directive = self.directive.as_ref();
+        directive.map_or(is_late, |directive| directive.lags)
+            || self.report.seen.facts.difference().is_some()
     }
 
     fn is_linked(&self) -> bool {

@@ -131,6 +131,14 @@ pub enum OperatorRequest {
         /// What the restart of a primary may lose, beyond what the policy accepts.
         discard: Discard,
     },
+    /// Compare all data of one replica with the primary's. The answer comes once its agent has
+    /// begun.
+    Verify {
+        /// The service of the replica.
+        service: ServiceName,
+        /// The replica's node.
+        node: NodeRef,
+    },
 }
 
 impl OperatorRequest {
@@ -142,7 +150,8 @@ impl OperatorRequest {
             | Self::Failover { service, .. }
             | Self::Reseed { service, .. }
             | Self::Rebuild { service, .. }
-            | Self::Restart { service, .. } => service,
+            | Self::Restart { service, .. }
+            | Self::Verify { service, .. } => service,
         }
     }
 }

@@ -7,7 +7,7 @@ use super::{
     service::View,
 };
 use crate::failover::controller::times::LOAD_EVERY;
-use crate::records::{Health, Instance, InstanceFacts, Report, Uncarried};
+use crate::records::{Health, Instance, InstanceFacts, Report, Uncarried, Verification};
 use crate::state::Command;
 use crate::values::limits::BATCH_COMMANDS_MAX;
 use crate::values::{Member, Millis, Moment, NodeId, Note, ServiceName};
@@ -232,13 +232,15 @@ fn to_be_logged<'a>(ctx: Context<'_>, logged: &Report, report: &'a Report) -> Co
         let kept = logged.facts.left_behind.clone();
         report.to_mut().facts.left_behind = kept;
     }
-    if report.facts.is_cut_short || report.facts.stopped_for.is_some() {
+    let facts = &report.facts;
+    if facts.is_cut_short || facts.stopped_for.is_some() || facts.in_the_way.is_some() {
         let facts = &mut report.to_mut().facts;
-        (facts.is_cut_short, facts.stopped_for) = (false, None);
+        (facts.is_cut_short, facts.stopped_for, facts.in_the_way) = (false, None, None);
     }
     if report.facts.need_level_2() && !ctx.state.has_level(2) {
         let facts = &mut report.to_mut().facts;
         (facts.left_behind, facts.run, facts.restart) = (None, None, None);
+        facts.sameness = None;
     }
     report
 }
@@ -258,10 +260,16 @@ fn is_transition(now: &Instance, member: Member, report: &Report) -> bool {
         || logged.facts.lags != facts.lags
         || logged.facts.run != facts.run
         || logged.facts.restart != facts.restart
+        || logged.facts.difference() != facts.difference()
+        || verification(&logged.facts) != verification(facts)
         || !kinds(&logged.facts).eq(kinds(facts))
         // Otherwise an upgrade could be finalized just after this agent was rolled back, which
         // would lock it out.
         || logged.facts.feature_level() != facts.feature_level()
+}
+
+fn verification(facts: &InstanceFacts) -> Option<Verification> {
+    facts.sameness.as_ref()?.verification
 }
 
 fn kinds(facts: &InstanceFacts) -> impl Iterator<Item = &Uncarried> {

@@ -106,6 +106,8 @@ pub enum Blocker {
     NotRebuilt { node: NodeName, why: Note },
     /// The same, for an order to restart.
     NotRestarted { node: NodeName, why: Note },
+    /// The same, for an order to compare its data with the primary's.
+    NotVerified { node: NodeName, why: Note },
     /// A planned change would lose these things, beside those that the operator has `accepted`.
     WouldLose { service: ServiceName, lost: LeftBehind, accepted: Discard },
     /// The node named as first primary is silent, or its instance does not run.
@@ -144,7 +146,15 @@ pub enum Blocker {
     /// Another entry has changed the primary meanwhile, or has voided the promotion.
     Overtaken,
     /// A step of the switchover took too long.
-    SwitchoverTimedOut { from: NodeName, to: NodeName, step: SwitchoverStep, waited: Millis },
+    SwitchoverTimedOut {
+        from: NodeName,
+        to: NodeName,
+        step: SwitchoverStep,
+        waited: Millis,
+        /// The sessions whose transactions have not ended, in the words of the primary's agent.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        in_the_way: Option<Note>,
+    },
     /// The primary or the candidate was lost during the switchover.
     WentAway { node: NodeName },
     /// This server does not lead.
@@ -208,6 +218,7 @@ impl Blocker {
             | Self::NotSpare { .. }
             | Self::NotRebuilt { .. }
             | Self::NotRestarted { .. }
+            | Self::NotVerified { .. }
             | Self::WouldLose { .. }
             | Self::NotRunning { .. }
             | Self::FirstIsEmpty { .. }

@@ -33,6 +33,8 @@ pub enum ReplicaState {
     Syncing,
     /// Its link is up, but writes arrive later than the policy `max_lag` allows.
     Behind,
+    /// The primary's writes arrive, but its definitions or rows differ from the primary's.
+    Differs,
     /// It follows the primary without acknowledging.
     Reader,
     /// It does not replicate from the primary.

@@ -148,6 +148,8 @@ pub enum StoreRequest {
     Rebuild(Epoch),
     /// Begin to stop the store in order, and to start it again. It takes no writes afterwards.
     Restart,
+    /// Begin to compare all data with the primary's.
+    Verify,
 }
 
 impl StoreRequest {
@@ -169,7 +171,8 @@ impl StoreRequest {
             | Self::Fence(_)
             | Self::Probe(_)
             | Self::Rebuild(_)
-            | Self::Restart => None,
+            | Self::Restart
+            | Self::Verify => None,
         }
     }
 

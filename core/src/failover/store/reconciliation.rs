@@ -127,11 +127,14 @@ impl Reconciliation {
 
     /// Says whether the node is in maintenance. The end of a maintenance means that an operator has
     /// looked at the instance, so destructive acts that did not help before may be tried again.
-    pub fn set_maintenance(&mut self, maintenance: Maintenance) {
+    /// Returns whether one has ended.
+    pub fn set_maintenance(&mut self, maintenance: Maintenance) -> bool {
         let before = std::mem::replace(&mut self.maintenance, maintenance);
-        if before == Maintenance::On && maintenance == Maintenance::Off {
+        let has_ended = before == Maintenance::On && maintenance == Maintenance::Off;
+        if has_ended {
             self.intents.reset();
         }
+        has_ended
     }
 
     /// Takes the sentences for the agent's log that have arisen since the last call.

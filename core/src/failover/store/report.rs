@@ -157,7 +157,7 @@ impl Reporter {
     fn prove(&mut self, request: StoreRequest, began: Moment, position: Position) {
         let report = &mut self.report;
         match request {
-            StoreRequest::Probe(_) | StoreRequest::Restart => {}
+            StoreRequest::Probe(_) | StoreRequest::Restart | StoreRequest::Verify => {}
             StoreRequest::Rebuild(_) => report.proven.forget(),
             StoreRequest::Fence(kind) => {
                 report.proven.forget();
@@ -240,6 +240,7 @@ impl Reporter {
             StoreRequest::Rebuild(_) => report.proven.forget(),
             StoreRequest::Probe(_)
             | StoreRequest::Restart
+            | StoreRequest::Verify
             | StoreRequest::Reach {
                 aspect: Aspect::Position,
                 ..

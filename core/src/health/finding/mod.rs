@@ -153,6 +153,12 @@ pub enum Problem {
         lag: Lag,
         limit: Millis,
     },
+    /// The data of a replica differ from its primary's. `what` quotes its agent.
+    DataDiffer {
+        node: NodeName,
+        primary: NodeName,
+        what: Note,
+    },
     /// A replica does not count, because it must not take over.
     NotCounted { node: NodeName, why: PassedOver },
     /// A replica acknowledges writes that no failover could take from it.

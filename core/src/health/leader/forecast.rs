@@ -93,9 +93,13 @@ impl ServiceState {
             .primary_node()
             .is_some_and(|primary| view.may_depend_on_pledges(primary));
         let is_safe = !needs_each_pledge && paths::do_fences_work(view);
+        let has_same_data = |node: &NodeId| replicas::difference(view, *node).is_none();
         Succession {
             is_confirmed: view.is_confirmed(),
-            successor: self.successor(view).ok().filter(|_| is_safe),
+            successor: self
+                .successor(view)
+                .ok()
+                .filter(|node| is_safe && has_same_data(node)),
         }
     }
 

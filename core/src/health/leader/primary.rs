@@ -47,7 +47,10 @@ impl ServiceState {
         let lagging = view
             .others()
             .filter_map(|node| lag_problem(view, &self.observed, node));
-        let problems = bounded(lagging.chain(paths::problems(view)).chain(losses(view)));
+        let problems = differences(view)
+            .chain(lagging)
+            .chain(paths::problems(view));
+        let problems = bounded(problems.chain(losses(view)));
         found.extend(problems.map(|problem| problem.of(view.name.into(), Severity::Warning)));
         ServiceHealth {
             findings: found,
@@ -243,6 +246,16 @@ fn lag_problem(view: &View<'_>, observed: &Observed, node: NodeId) -> Option<Pro
         node: view.ctx.name_of(node),
         lag,
         limit,
+    })
+}
+
+fn differences(view: &View<'_>) -> impl Iterator<Item = Problem> {
+    view.others().filter_map(|node| {
+        Some(Problem::DataDiffer {
+            what: replicas::difference(view, node)?.clone(),
+            node: view.ctx.name_of(node),
+            primary: view.ctx.name_of(view.primary_node()?),
+        })
     })
 }
 

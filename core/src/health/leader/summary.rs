@@ -57,6 +57,13 @@ pub(super) fn of(
         Policy::Primary(_) => {
             let succession = succession?;
             summary.successor = succession.successor.map(|node| ctx.name_of(node));
+            let ready = heard
+                .statuses
+                .iter()
+                .filter(|(node, _)| duty(*node) == Duty::Ready);
+            let equal_at =
+                ready.map(|(_, status)| (*status)?.report.facts.sameness.as_ref()?.equal_at);
+            summary.rows_equal_at = equal_at.min().flatten();
             let have = succession.is_confirmed.then(|| count(in_sync()));
             (have, succession.successor.is_some())
         }

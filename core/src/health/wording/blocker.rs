@@ -263,6 +263,12 @@ impl Blocker {
                     quoted(why)
                 )
             }
+            Self::NotVerified { node, why } => {
+                format!(
+                    "The agent of {node} has not begun the comparison.{}",
+                    quoted(why)
+                )
+            }
             Self::WouldLose { service, lost, .. } => {
                 let lost = Vec::from_iter(lost.values());
                 format!("{service} would lose {}.", listed(&lost))
@@ -329,9 +335,13 @@ impl Blocker {
                 to,
                 step,
                 waited,
+                in_the_way,
             } => format!(
-                "The switchover was cancelled, because {} within {waited}. {from} is still the primary.",
-                missed(*step, from, to)
+                "The switchover was cancelled, because {} within {waited}.{} {from} is still the primary.",
+                missed(*step, from, to),
+                in_the_way
+                    .as_ref()
+                    .map_or_default(|sessions| format!(" It had waited in vain for {sessions}."))
             ),
             Self::WentAway { node } => {
                 format!("The switchover was cancelled, because {node} failed during it.")
@@ -456,7 +466,7 @@ fn advice(blocker: &Blocker) -> Option<String> {
             format!("Run `tenure explain {service}` to see the primary and its state.")
         }
         Blocker::NotSpare { .. } => "Bring another replica into sync first.".to_owned(),
-        Blocker::NotRebuilt { node, .. } | Blocker::NotRestarted { node, .. } => {
+        Blocker::NotRebuilt { node, .. } | Blocker::NotRestarted { node, .. } | Blocker::NotVerified { node, .. } => {
             format!("Check the log of the agent on {node}.")
         }
         Blocker::WouldLose { lost, accepted, .. } => format!(
@@ -487,6 +497,9 @@ fn advice(blocker: &Blocker) -> Option<String> {
         }
         Blocker::SwitchoverTimedOut { step: SwitchoverStep::Fence, .. } => {
             "Nothing was lost. The primary's agent has not confirmed the fence, and `tenure status` or its log says why.".to_owned()
+        }
+        Blocker::SwitchoverTimedOut { step: SwitchoverStep::Quiesce, in_the_way: Some(_), .. } => {
+            "Nothing was lost. Let that work finish, or end it, and try again.".to_owned()
         }
         Blocker::SwitchoverTimedOut { .. } => {
             "Nothing was lost. Check the load and the replication lag, and try again.".to_owned()

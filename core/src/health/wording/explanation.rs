@@ -187,6 +187,7 @@ impl Display for Replica {
             ReplicaState::InSync => "is in sync",
             ReplicaState::Syncing => "is catching up",
             ReplicaState::Behind => "has fallen behind",
+            ReplicaState::Differs => "has data that differ from the primary's",
             ReplicaState::Reader => "follows without acknowledging writes",
             ReplicaState::Unlinked => "does not replicate",
             ReplicaState::Unknown => "is in an unknown state",

@@ -284,6 +284,16 @@ impl Display for Finding {
                 quoted(tail),
                 epoch = epoch.as_argument()
             ),
+            Problem::DataDiffer {
+                node,
+                primary,
+                what,
+            } => write!(
+                f,
+                "{name} on {node} differs from the primary {primary} in {what}. It gets no reads, and takes over only \
+                 as a last resort. To keep the primary's data, run `tenure service reseed {name} --from {primary} \
+                 --only {node}`. To keep the replica's, run `tenure service reseed {name} --from {node}`."
+            ),
             Problem::WouldLose { to, kind, what } => {
                 let to = to
                     .as_ref()

@@ -8,6 +8,9 @@ use crate::records::{
 use crate::values::grammar::listed;
 use std::fmt::{self, Display, Formatter};
 
+const DIFFERED: &str = "the new primary differed from the old one in";
+const IN_THE_WAY: &str =
+    "the switchover rolled back what was still open, after it had waited in vain for";
 const INTERIM: &str = "the new primary takes no writes, and only passes its data on to an instance that may be primary";
 const PAUSED: &str = "paused its writes, and had none that the new primary lacks";
 const RESEEDED: &str = "an operator chose the new primary's data, and gave up all others";
@@ -34,6 +37,8 @@ impl Display for Evidence {
                 "{node} has rebooted or joined again since it became primary (incarnation {incarnation:#}, was {primary_in:#})"
             ),
             Self::LeftBehind { what, .. } => write!(f, "the change has lost {what}"),
+            Self::Differed { what } => write!(f, "{DIFFERED} {what}"),
+            Self::InTheWay { sessions } => write!(f, "{IN_THE_WAY} {sessions}"),
             Self::Stopped { node, why } => write!(f, "on {node}, {}", why.clause()),
             Self::Replaced { node } => write!(f, "another machine has joined as {node}"),
             Self::Exited { service, node } => {
@@ -107,14 +112,15 @@ impl Account {
     #[must_use]
     pub fn safe_writes(&self) -> String {
         let lost = Vec::from_iter(self.left_behind().map(|(_, what)| what));
+        let lost = (!lost.is_empty()).then(|| format!("The change has lost {}. ", listed(&lost)));
+        let differed = self
+            .difference()
+            .map(|what| format!("The new primary differed from the old one in {what}. "));
+        let exceptions = String::from_iter(lost.into_iter().chain(differed));
         let said = self.completeness.to_string();
-        match lost.is_empty() {
+        match exceptions.is_empty() {
             true => said,
-            false => format!(
-                "The change has lost {}. {}",
-                listed(&lost),
-                said.replacen("No write", "No other write", 1)
-            ),
+            false => exceptions + &said.replacen("No write", "No other write", 1),
         }
     }
 
@@ -200,6 +206,7 @@ impl Display for PassedOver {
             Self::PriorityZero => write!(f, "has replica-priority 0, which means never"),
             Self::Delayed { by } => write!(f, "is a delayed replica ({by})"),
             Self::SuspectData => write!(f, "has data that its agent cannot vouch for"),
+            Self::Differs => write!(f, "has data that differ from the primary's"),
             Self::PreferenceZero => write!(f, "has preference 0, which means never"),
             Self::Paused { reason } => write!(f, "is paused (\"{reason}\")"),
             Self::Silent => write!(f, "sends no heartbeats"),

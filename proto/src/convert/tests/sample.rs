@@ -395,6 +395,17 @@ pub(super) fn commands() -> Vec<Command> {
 
 fn instance_facts() -> InstanceFacts {
     InstanceFacts {
+        sameness: Some(Box::new(tenure_core::records::Sameness {
+            equal_at: Some(Timestamp(9)),
+            differs: Some(note("the rows of app.t")),
+            obstacle: Some(note("it lags")),
+            verification: Some(tenure_core::records::Verification {
+                began: Timestamp(8),
+                percent: 50,
+                restless: 2,
+            }),
+        })),
+        in_the_way: Some(note("session 8")),
         program: Some(tenure_core::records::ProgramLease::Kept),
         is_gateway: true,
         wrote_alone: true,

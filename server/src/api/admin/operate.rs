@@ -108,6 +108,18 @@ impl Service {
         self.move_primary(request).await
     }
 
+    pub(super) async fn verify_replica(
+        &self,
+        author: Author,
+        request: v1::VerifyDataRequest,
+    ) -> Result<v1::MovedResponse, Status> {
+        let request = OperatorRequest::try_from(request).map_err(refusal::invalid)?;
+        if let OperatorRequest::Verify { service, node } = &request {
+            tracing::info!(target: "audit", "{} asks to verify {service} on {node}", author.actor);
+        }
+        self.move_primary(request).await
+    }
+
     pub(super) async fn fail_over(
         &self,
         author: Author,
@@ -126,7 +138,9 @@ impl Service {
         let service = request.service().clone();
         let keeps_epoch = matches!(
             request,
-            OperatorRequest::Rebuild { .. } | OperatorRequest::Restart { .. }
+            OperatorRequest::Rebuild { .. }
+                | OperatorRequest::Restart { .. }
+                | OperatorRequest::Verify { .. }
         );
         let reader = self.consensus.reader();
         let allowed = reader.read(|state| {

@@ -40,7 +40,8 @@ pub(super) fn rule(path: &str) -> Option<Rule> {
         }
         (
             "tenure.v1.Admin",
-            "Switchover" | "Restart" | "Failover" | "TransferLeader" | "Checkpoint" | "Digest",
+            "Switchover" | "Restart" | "Verify" | "Failover" | "TransferLeader" | "Checkpoint"
+            | "Digest",
         )
         | ("tenure.v1.Copies", "Verify" | "Rebalance" | "EmptyStorageNode" | "Accept")
         | ("tenure.v1.Access", "Who") => Rule::Needs(Ask::Operate),

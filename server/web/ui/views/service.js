@@ -7,7 +7,7 @@ import { findingsBy, node, readiness, runbookCode, sentence, standing } from '..
 import * as say from '../words.js';
 import { Replication } from './replication.js';
 
-const ROLES = { primary: 'primary', in_sync: 'replica, in sync', syncing: 'replica, catching up', behind: 'replica, behind' };
+const ROLES = { primary: 'primary', in_sync: 'replica, in sync', syncing: 'replica, catching up', behind: 'replica, behind', differs: 'replica, other data' };
 // The log goes on listing a replica as in sync after its link has broken. The leader's evidence comes first.
 const isOnlyListed = (it) => it.assigned === 'in_sync' && !standing(it.service).replicas.includes(it.node);
 export const role = (it) => (isOnlyListed(it) ? 'replica, not in sync now' : ROLES[it.assigned]) ?? (get('assignment', it.service) ? 'not in sync' : 'peer');

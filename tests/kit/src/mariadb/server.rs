@@ -170,7 +170,9 @@ impl Store for Mariadb {
         let table = config::service(service, "mysql", self.address) + config::LEAVE_ON_STOP;
         let (user, password, start) = (AGENT.name, self.files.password(), self.files.wanted());
         format!(
-            "{table}\n[services.settings]\nusername = {user:?}\npassword_file = {password:?}\nstart = [\"touch\", {start:?}]\n"
+            "{table}\n[services.settings]\nusername = {user:?}\npassword_file = {password:?}\nstart = [\"touch\", {start:?}]\n\
+             administrators = [{:?}]\n",
+            OPERATOR.name
         )
     }
 

@@ -64,18 +64,24 @@ impl ErrantTransactions {
     }
 }
 
-/// Names the transactions that a replica has and its primary lacks. Read the replica first.
+/// The transactions that a replica has and its primary lacks. Read the replica first.
 ///
 /// The first epoch counts all that came before it as shared. So this must be asked before an
 /// adoption.
-pub(crate) fn before_adoption(own: &Status, primary: &Status) -> Option<String> {
+pub(crate) fn before_adoption(own: &Status, primary: &Status) -> Option<Gtids> {
     let alone = match own.dialect {
         Dialect::MySql => own.replication.done.without(&primary.data().gtids),
         Dialect::MariaDb => ErrantTransactions::beyond(&primary.data(), own.server_id())
             .among(&BinlogState::read(own.values.text("written"))?),
     };
-    (!alone.is_empty()).then(|| format!("this replica has errant transactions that its primary lacks ({alone}), so its rows may differ. See \
-         docs/guides/adopt.md"))
+    (!alone.is_empty()).then_some(alone)
+}
+
+/// The start of a finding on the result of [`before_adoption`].
+pub(crate) fn described(errant: &Gtids) -> String {
+    format!(
+        "this replica has errant transactions that its primary lacks ({errant}), so its rows may differ"
+    )
 }
 
 /// Follows a log from its beginning, and notices whether transactions of the primary are missing.

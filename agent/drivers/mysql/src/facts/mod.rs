@@ -136,8 +136,15 @@ pub(crate) struct Notes {
     /// Whether the server has restarted since it was last attached or promoted. It may have come
     /// back with other tables.
     pub(crate) has_restarted: bool,
-    /// Whether the server has stopped as primary, and its tables have not been looked at since.
+    /// Nothing sets or reads this, but a journal without it is not of this format.
     pub(crate) has_stopped_as_primary: bool,
+    /// Whether the pooler may be paused.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_resume_due: bool,
+    /// In what this replica alone differs from its primary, if it is to be rebuilt for that. The
+    /// comparison says so anew after a restart.
+    #[serde(skip)]
+    pub(crate) outvoted: Option<String>,
     /// Whether the agent has asked the leader for a copy of all data. It lasts until the instance
     /// reaches a role.
     pub(crate) needs_copy: Option<CopyNeed>,
@@ -198,6 +205,7 @@ impl Notes {
         self.rejoin = PendingRejoin::default();
         // Its data are the reference from now on.
         self.tables = TableCheck::Passed;
+        self.outvoted = None;
         self.lacks_for_good = None;
         self.unverified_copy = None;
         self.is_on_trial = false;
@@ -276,7 +284,7 @@ impl Notes {
         }
         self.is_replacing = false;
         self.suspicion = None;
-        self.has_stopped_as_primary = false;
+        self.outvoted = None;
         self.tables = TableCheck::Pending;
         self.lacks_for_good = None;
         self.had = String::new();

@@ -8,7 +8,6 @@ use tenure_core::failover::store::{
 use tenure_core::values::{Epoch, Millis, Moment, Position};
 
 use super::{Effect, Memory, Task};
-use crate::facts::dialect::Dialect;
 use crate::facts::status::Status;
 use crate::facts::{Notes, Reading};
 use crate::plan::{self, Step};
@@ -78,11 +77,7 @@ impl DriverMemory for Memory {
     }
 
     fn rebuild(&mut self, epoch: Epoch) -> Result<(), StoreError> {
-        if self.dialect == Some(Dialect::MariaDb)
-            && self.settings.reclone.is_none()
-            && self.settings.helper.is_none()
-            && self.settings.process.start.is_none()
-        {
+        if !self.can_replace_data() {
             let why = "the agent cannot replace the data, because it could not restart the instance. Set `start` or `reclone`";
             return Err(StoreError::Blocked(why.to_owned()));
         }

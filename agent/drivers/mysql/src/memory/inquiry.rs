@@ -357,6 +357,7 @@ impl Round<'_> {
         let tail = facts.tail.as_ref();
         let may_need_copy = facts.notes.suspicion.is_some()
             || facts.notes.rebuild.is_some()
+            || facts.notes.outvoted.is_some()
             || facts.baseline == Baseline::Missing
             || !own.unlogged(&theirs.status.replication.done).is_empty()
             || facts.has_unfinished_copy()
@@ -521,7 +522,11 @@ impl Round<'_> {
             }
             (Glance::BeforeAdoption, Some(theirs)) => {
                 if let Some(found) = &mut self.facts.upkeep.before_adoption {
-                    found.obstacle = errant::before_adoption(own, theirs).or(found.obstacle.take());
+                    let errant = errant::before_adoption(own, theirs).map(|errant| {
+                        let what = errant::described(&errant);
+                        format!("{what}. `tenure check` on its machine prints the remedy")
+                    });
+                    found.obstacle = errant.or(found.obstacle.take());
                 }
             }
             (Glance::ForSource | Glance::BeforeAdoption, None) => {}
@@ -535,11 +540,6 @@ impl Round<'_> {
             Listing::Running => return,
             Listing::Idle => {}
             Listing::Ended(listed) => {
-                if let Ok(listed) = &listed
-                    && std::mem::take(&mut memory.notes.has_stopped_as_primary)
-                {
-                    memory.half_written.clone_from(&listed.without_rollback);
-                }
                 if let Some(result) = comparison.add(listed) {
                     facts.notes.tables = result.clone();
                     memory.notes.tables = result;

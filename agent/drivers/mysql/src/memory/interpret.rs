@@ -211,7 +211,6 @@ impl Memory {
         let is_first = notes.runs.see_process(process, self.is_managed) == ProcessChange::First;
         notes.runs.see_loaded(loaded);
         notes.has_restarted = !is_first;
-        notes.has_stopped_as_primary |= !is_first && notes.primary_role().is_some();
         notes.had = String::new();
         self.effects.push(Effect::UseNewProcess);
         self.members = None;
@@ -424,7 +423,7 @@ impl Memory {
     fn note_new_data(&mut self) {
         self.forget_readings();
         self.has_copy_ended = true;
-        self.half_written = None;
+        self.forget(Task::Comparing);
         self.notes.new_data();
     }
 

@@ -117,12 +117,6 @@ impl Memory {
                  hand after each one"
             )
         }));
-        advice.extend(self.half_written.as_ref().map(|tables| {
-            format!(
-                "this instance has stopped as primary, so {tables} may have half a statement. If CHECKSUM TABLE differs \
-                 from the primary's, run {RESEED}. Otherwise restart the agent"
-            )
-        }));
         advice.extend(checks.remarks.clone());
         if own.offline && own.replica().is_some_and(Replica::is_linked) {
             advice.push(
@@ -249,6 +243,11 @@ fn difference(facts: &Facts, before: Option<Gtids>) -> Option<String> {
         }
         Some(Suspicion::BadCopy(why)) => return Some(why.clone()),
         Some(Suspicion::Filtered(_)) | None => {}
+    }
+    if let Some(what) = &facts.notes.outvoted {
+        return Some(format!(
+            "the agent rebuilds this replica, because it alone differs in {what}"
+        ));
     }
     // The agent does not begin the copy by itself. One that is made during an import would lack the
     // rest of it unnoticed.

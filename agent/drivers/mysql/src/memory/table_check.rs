@@ -1,5 +1,6 @@
 //! Compares a replica's tables with its primary's, once after each attach and each start of the
-//! agent.
+//! agent. A replica that lacks a table has no position, so it is never promoted. That needs neither
+//! the privileges nor the time of `compare/`.
 //!
 //! Two servers cannot be listed at the same transaction. So a table counts as missing only if the
 //! primary has had it in several listings, and the replica has lacked it each time after it had
@@ -46,7 +47,7 @@ impl TableComparison {
     /// Takes in a listing that has ended. Returns the result of the comparison, if that gives one.
     pub(super) fn add(&mut self, listed: Result<MissingTables, StoreError>) -> Option<TableCheck> {
         self.failure = listed.as_ref().err().cloned();
-        let Ok(MissingTables { names, after, .. }) = listed else {
+        let Ok(MissingTables { names, after }) = listed else {
             self.pause = RETRY_AFTER;
             return None;
         };
@@ -92,7 +93,6 @@ mod tests {
     fn lacking(names: &[&str]) -> Result<MissingTables, StoreError> {
         Ok(MissingTables {
             names: names.iter().copied().map(str::to_owned).collect(),
-            without_rollback: None,
             after: at(9),
         })
     }

@@ -301,7 +301,6 @@ impl Sql {
             self.reach(world, node, &primary)
                 .map(|other| MissingTables {
                     names: BTreeSet::new(),
-                    without_rollback: None,
                     after: self.server(other).executed.shown(self.dialect()),
                 }),
         )

@@ -58,6 +58,8 @@ impl Sql {
                 world.store_at(at).acks_needed = *acks as usize;
             }
             Step::ForgetPrimary => server.channel = None,
+            // The model has no transaction that stays open.
+            Step::HoldClients(_) => {}
             Step::Pause(lasting) => world.store_at(at).pause(now, Some(Millis::from(*lasting))),
             Step::Resume => world.store_at(at).pause(now, None),
             Step::StopReceiver => self.stop_receiver(world, node),

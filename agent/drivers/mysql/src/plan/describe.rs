@@ -42,6 +42,7 @@ impl Display for Step {
             Self::DisableEvents(_) | Self::TryDisableEvents(_) => {
                 f.write_str("disabling scheduled events")
             }
+            Self::HoldClients(_) => f.write_str("holding the clients back"),
             Self::Pause(_) => f.write_str("pausing writes"),
             Self::Resume => f.write_str("resuming writes"),
             Self::StopReceiver => f.write_str("stopping the replication I/O thread"),

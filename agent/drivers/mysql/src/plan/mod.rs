@@ -94,6 +94,8 @@ pub(crate) enum Step {
     DisableEvents(Vec<Event>),
     /// A refusal does not end the request. A repair names the events that stay on.
     TryDisableEvents(Vec<Event>),
+    /// Lets the open transactions end, and holds new ones back for this long.
+    HoldClients(Duration),
     Pause(Duration),
     Resume,
 
@@ -217,7 +219,8 @@ fn paused(facts: &Facts, lasting: Duration, attempt: &Attempt<Step>) -> Next<Ste
         None if has_begun => Next::NotYet("the pause of writes has already ended".to_owned()),
         // An earlier pause would end too soon.
         Some(_) => take(Step::Resume),
-        None => take(Step::Pause(lasting)),
+        None if attempt.taken.contains(&Step::HoldClients(lasting)) => take(Step::Pause(lasting)),
+        None => take(Step::HoldClients(lasting)),
     }
 }
 

@@ -303,6 +303,15 @@ impl Choice<'_> {
         self.decide(diagnosis)
     }
 
+    /// For a replica that differs where another replica has the primary's data.
+    pub(super) fn with_other_data(&self, what: &str) -> Next<Step> {
+        let set_aside = self.in_old_data(None, "no log has its own rows");
+        self.decide(Diagnosis::not_compared(
+            &format!("it alone differs in {what}"),
+            set_aside,
+        ))
+    }
+
     pub(super) fn seed(&self) -> Next<Step> {
         let remedy = Remedy::copy("it is empty, and the primary has data");
         self.decide(Diagnosis::new(OwnData::Empty, remedy))

@@ -93,7 +93,7 @@ fn attaching(
     let attached = facts
         .attached_to(primary)
         .filter(|_| facts.notes.suspicion.is_none() && !facts.has_unfinished_copy())
-        .filter(|_| !facts.must_rebuild(epoch));
+        .filter(|_| !facts.must_rebuild(epoch) && facts.notes.outvoted.is_none());
     match (&facts.primary, attached) {
         (Some(Ok(theirs)), _) if is_promoted(theirs) => Choice {
             facts,
@@ -177,6 +177,9 @@ impl Choice<'_> {
             .is_some_and(|comparison| self.has_primary_lost(comparison))
         {
             return self.with_lost_transactions();
+        }
+        if let Some(what) = facts.notes.outvoted.as_ref().filter(|_| is_shared) {
+            return self.with_other_data(what);
         }
         if let Some(found) = &found
             && is_shared

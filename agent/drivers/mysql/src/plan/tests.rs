@@ -712,7 +712,7 @@ fn towards_the_other_goals() {
     check(
         primary,
         &primary_goal(Aspect::Pause, 1, Some(Millis(1))),
-        &[("none yet", |_| (), "Step(Pause")],
+        &[("none yet", |_| (), "Step(HoldClients")],
     );
     #[rustfmt::skip]
     let detached: &[Case] = &[

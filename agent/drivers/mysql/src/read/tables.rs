@@ -39,9 +39,6 @@ const WITHOUT_ROWS: [&str; 7] = [
     "S3",
 ];
 const OF_BACKUP: [&str; 6] = ["InnoDB", "Aria", "MyISAM", "CSV", "ARCHIVE", "ROCKSDB"];
-/// Engines that may keep half a statement. Some of Aria's tables do not, but only opening each of
-/// them would show which.
-const WITHOUT_ROLLBACK: [&str; 4] = ["MyISAM", "Aria", "CSV", "ARCHIVE"];
 /// The endings of the files in which MySQL's other engines keep their rows.
 const DATA_FILES: [(&str, &str); 3] = [("MYD", "MyISAM"), ("CSV", "CSV"), ("ARZ", "ARCHIVE")];
 
@@ -143,17 +140,6 @@ impl Tables {
         ))
     }
 
-    /// Names the tables in which a crash leaves what a statement has changed so far.
-    fn without_rollback(&self) -> Option<String> {
-        let is_listed = |engine: &str| {
-            WITHOUT_ROLLBACK
-                .iter()
-                .any(|listed| listed.eq_ignore_ascii_case(engine))
-        };
-        let found = self.engines.iter().filter(|(_, engine)| is_listed(engine));
-        list(found.map(|(name, engine)| format!("{name} ({engine})")))
-    }
-
     /// Names the tables that `copy` lacks, of those that the primary had both `before` the copy and
     /// now.
     pub(crate) fn missing_in(&self, copy: &Self, before: &Self) -> Option<String> {
@@ -207,7 +193,6 @@ impl Lister {
             let theirs = Tables::of(&primary).await?;
             Ok(MissingTables {
                 names: theirs.beyond(&own),
-                without_rollback: own.without_rollback(),
                 after: theirs.done,
             })
         })))

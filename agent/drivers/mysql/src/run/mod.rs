@@ -1,5 +1,6 @@
 //! Takes steps, and fences an instance.
 
+mod clients;
 pub(crate) mod copy;
 mod depose;
 mod fence;
@@ -213,6 +214,7 @@ impl Mysql {
                     }
                 });
             }
+            Step::HoldClients(lasting) => return self.hold_clients(*lasting).await,
             Step::Pause(lasting) => (
                 "FLUSH TABLES WITH READ LOCK",
                 self.begin_pause(*lasting, access).await,

@@ -133,7 +133,15 @@ impl Mysql {
         access: &WriteAccess,
     ) -> Result<(), ConnectionError> {
         let until = Instant::now() + lasting;
-        self.pause = Some(Pause::begin(&mut self.connections, lasting, access).await?);
+        let (connector, agent) = (
+            self.connections.connector.clone(),
+            self.connections.agent.clone(),
+        );
+        let is_switchover = self.shell.supervisor().clients.is_holding();
+        self.pause = Some(tokio::select! {
+            pause = Pause::begin(&mut self.connections, lasting, access) => pause?,
+            never = super::clients::end_readers(connector, agent, access), if is_switchover => match never {},
+        });
         self.shell.supervisor().quiesced_until = Some(until);
         Ok(())
     }

@@ -25,7 +25,6 @@ pub(crate) enum Job {
     Fetch,
     Swap,
     Rearchive,
-    ResumePooler,
 }
 
 /// What a job that has succeeded leaves for the memory.

@@ -129,7 +129,7 @@ pub(crate) struct Notes {
     /// The epoch whose primary an operator has ordered the instance to copy.
     pub(crate) rebuild: Option<Epoch>,
     pub(crate) rejoin: PendingRejoin,
-    /// Whether the `resume` program has yet to succeed.
+    /// Whether the poolers may be paused.
     pub(crate) is_resume_due: bool,
     pub(crate) of_operator: OperatorSettings<Values>,
     /// The slots that only this server had as primary. As a standby it may have others, whose
@@ -205,8 +205,6 @@ pub(crate) struct Known {
     pub(crate) is_slow_to_open: bool,
     /// Whether its primary keeps no WAL for the server, as read while the server was not open.
     pub(crate) lacks_slot: bool,
-    /// Whether the pooler is paused for a switchover that may still go on.
-    pub(crate) is_pooler_paused: bool,
 }
 
 impl Known {

@@ -53,8 +53,8 @@ impl DriverMemory for Memory {
         self.note_request(request);
     }
 
-    fn before_step(&mut self, step: &Step, reading: &Reading, now: Moment) {
-        self.note_step(step, reading.facts(), now);
+    fn before_step(&mut self, step: &Step, reading: &Reading, _: Moment) {
+        self.note_step(step, reading.facts());
     }
 
     fn after_step(&mut self, step: &Step, reading: &Reading, now: Moment) {

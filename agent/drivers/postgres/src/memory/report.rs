@@ -280,9 +280,6 @@ impl Memory {
                 "the archive may lack WAL of the former primary ({why})"
             ));
         }
-        if let Some(why) = known.jobs.failure(Job::ResumePooler) {
-            warnings.push(format!("the pooler may still be paused ({why})"));
-        }
         if known.notes.is_managed() && !known.settings.can_start() {
             warnings.push(NO_START.to_owned());
         }

@@ -46,7 +46,6 @@ impl Step {
             Self::Fetch(..) => Some(Job::Fetch),
             Self::Swap(..) => Some(Job::Swap),
             Self::Rearchive(..) => Some(Job::Rearchive),
-            Self::ResumePooler(_) => Some(Job::ResumePooler),
             Self::Stop
             | Self::Configure(_)
             | Self::StartFenced
@@ -58,7 +57,7 @@ impl Step {
             | Self::EndReaders
             | Self::ResumeReplay
             | Self::EndSenders(_)
-            | Self::PausePooler(_)
+            | Self::HoldClients(_)
             | Self::Depose(_)
             | Self::ReserveSlot(_)
             | Self::Attach(..)
@@ -81,7 +80,8 @@ impl Memory {
             StoreRequest::Reach { .. }
             | StoreRequest::Probe(_)
             | StoreRequest::Rebuild(_)
-            | StoreRequest::Restart => {
+            | StoreRequest::Restart
+            | StoreRequest::Verify => {
                 return;
             }
         };
@@ -132,7 +132,7 @@ impl Memory {
     }
 
     /// Notes what a step may bring about, even if it fails or the agent never hears its end.
-    pub(super) fn note_step(&mut self, step: &Step, facts: Option<&Facts>, now: Moment) {
+    pub(super) fn note_step(&mut self, step: &Step, facts: Option<&Facts>) {
         step.job()
             .into_iter()
             .for_each(|job| self.known.jobs.begin(job));
@@ -152,11 +152,7 @@ impl Memory {
                 self.is_fenced = false;
                 self.take_role(Role::Primary, facts);
             }
-            Step::PausePooler(lasting) => {
-                notes.is_resume_due = true;
-                self.pooler_paused_until = Some(now.after(*lasting));
-            }
-            Step::ResumePooler(_) => self.pooler_paused_until = None,
+            Step::HoldClients(_) => notes.is_resume_due = !self.known.settings.poolers.is_empty(),
             Step::Depose(_) => self.former = None,
             Step::ReserveSlot(_) => self.known.lacks_slot = false,
             Step::Attach(link, permit) => {
@@ -287,8 +283,7 @@ impl Memory {
             | Job::Rewind
             | Job::Fetch
             | Job::Swap
-            | Job::Rearchive
-            | Job::ResumePooler => known.jobs.forget(job),
+            | Job::Rearchive => known.jobs.forget(job),
         }
         match (job, output) {
             (_, JobOutput::LeftStopped) => known.is_left_stopped = true,
@@ -313,7 +308,6 @@ impl Memory {
                     .as_ref()
                     .map(|own| own.wal.history.timeline());
             }
-            (Job::ResumePooler, _) => known.notes.is_resume_due = false,
             (
                 Job::Start | Job::Restore | Job::CheckpointPrimary | Job::SaveTail,
                 JobOutput::Done,
@@ -376,13 +370,12 @@ impl Memory {
         };
         match (goal, aspect) {
             (_, Aspect::Position) | (Goal::Idle, _) => {}
-            (Goal::Primary(goal), _) => {
+            (Goal::Primary(_), _) => {
                 if *aspect == Aspect::Role {
                     self.take_role(Role::Primary, Some(facts));
                     self.blocked = None;
                 }
                 self.known.notes.list = Some(facts.own.status.list());
-                self.pooler_paused_until.take_if(|_| goal.pause.is_none());
             }
             (Goal::Replica { .. }, _) => {
                 (self.known.notes.rejoin, self.blocked) = (Default::default(), None);

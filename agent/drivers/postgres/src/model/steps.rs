@@ -63,8 +63,8 @@ impl Cluster {
                 let orders = [SlotOrder::Drop(slot.clone()), SlotOrder::Create(slot)];
                 self.order_slots(world, primary, &orders);
             }
-            // The model has no segments.
-            Step::AskForCopy(_) | Step::CompleteSegment => {}
+            // The model has no segments, and no transaction that stays open.
+            Step::AskForCopy(_) | Step::CompleteSegment | Step::HoldClients(_) => {}
             _ if server.phase != Phase::Open => return Err(refused("the session has ended")),
             Step::Configure(values) => server.configure(values, now),
             Step::Attach(link, _) => {
@@ -87,10 +87,8 @@ impl Cluster {
             | Step::AskArchive
             | Step::ResumeReplay
             | Step::Restore(..)
-            | Step::PausePooler(_)
-            | Step::ResumePooler(_)
             | Step::Rearchive(..) => {
-                unreachable!("the model has no queries, no pooler and no archive")
+                unreachable!("the model has no queries and no archive")
             }
             Step::Start
             | Step::Restart(_)
@@ -238,8 +236,7 @@ impl Cluster {
             | Step::Restart(_)
             | Step::Restore(..)
             | Step::EndSenders(_)
-            | Step::PausePooler(_)
-            | Step::ResumePooler(_)
+            | Step::HoldClients(_)
             | Step::Depose(_)
             | Step::ReserveSlot(_)
             | Step::Attach(..)

@@ -61,9 +61,8 @@ pub(crate) enum Step {
     EndReaders,
     ResumeReplay,
     EndSenders(Vec<u32>),
-    PausePooler(Millis),
-    /// Lets the pooler's clients go on, at this primary if it is known.
-    ResumePooler(Option<Endpoint>),
+    /// Lets the open transactions end, and holds new ones back for this long.
+    HoldClients(Millis),
     /// Fences the former primary over the network.
     Depose(Endpoint),
     /// Gives the instance a slot at its primary, in the place of one that is lost.

@@ -116,7 +116,7 @@ fn checkpoint(known: &Known, attempt: &Attempt<Step>) -> Next<Step> {
 
 /// PostgreSQL cannot hold writes back, and the leader compares the positions after the fence
 /// anyway. So this only prepares that fence: the checkpoint leaves little for the shutdown to
-/// write.
+/// write, and the proxies leave it no transaction to break off.
 fn pause(
     facts: &Facts,
     known: &Known,
@@ -129,16 +129,15 @@ fn pause(
             "the leader has yet to hear what a move would lose".to_owned(),
         ));
     }
-    if facts.is_checkpoint_due && facts.probe.stalled == Millis(0) {
-        return Some(checkpoint(known, attempt));
-    }
-    if known.settings.pooler.is_none() || known.is_pooler_paused {
+    // The transactions of a stuck primary would not end.
+    if facts.probe.stalled > Millis(0) {
         return None;
     }
-    Some(match known.jobs.is_running(Job::ResumePooler) {
-        true => wait(attempt, "the program `resume` is still running"),
-        false => Next::step(StepKind::Role, Step::PausePooler(lasting)),
-    })
+    if facts.is_checkpoint_due {
+        return Some(checkpoint(known, attempt));
+    }
+    let holding = Step::HoldClients(lasting);
+    (!attempt.taken.contains(&holding)).then(|| Next::step(StepKind::Role, holding))
 }
 
 /// The senders whose acknowledgements count, and must not.

@@ -19,7 +19,7 @@ pub(crate) fn repairs(reading: &Reading, upkeep: Upkeep<'_>) -> Repairs<Step> {
         return Vec::new().into();
     }
     let is_ordered = matches!(upkeep.goal, Some(Goal::Replica { epoch, .. }) if known.notes.rebuild == Some(*epoch));
-    let mut steps = match &reading.server {
+    let steps = match &reading.server {
         ServerState::Running(facts) => of_running(facts, known, upkeep.goal),
         ServerState::Starting | ServerState::Stopped(_) if known.is_damaged() || is_ordered => {
             Vec::from_iter(replace(known, upkeep))
@@ -32,7 +32,6 @@ pub(crate) fn repairs(reading: &Reading, upkeep: Upkeep<'_>) -> Repairs<Step> {
         ServerState::Starting => Vec::from_iter(end_recovery(known)),
         ServerState::Unanswered(_) => Vec::new(),
     };
-    steps.extend(resume_pooler(known, upkeep.goal));
     let is_copying =
         known.activity().is_some() || known.notes.needs_copy.is_some() || known.fetched.is_some();
     Repairs {
@@ -85,24 +84,6 @@ fn replace(known: &Known, upkeep: Upkeep<'_>) -> Option<Repair<Step>> {
         false => "an operator has ordered a copy",
     };
     Some(Repair::new(problem, planned))
-}
-
-/// This counts as a fence, which is taken in maintenance too, because it lets no write into the
-/// server and the pooler's clients would otherwise wait for ever.
-fn resume_pooler(known: &Known, goal: Option<&Goal>) -> Option<Repair<Step>> {
-    let primary = match goal {
-        Some(Goal::Replica { primary, .. }) => Some(primary.clone()),
-        _ if known.is_pooler_paused => return None,
-        Some(Goal::Primary(_)) => Some(known.settings.instance.endpoint.clone()),
-        Some(Goal::Idle) | None => None,
-    };
-    (known.notes.is_resume_due && known.jobs.may_begin(Job::ResumePooler)).then(|| {
-        repair(
-            "the pooler may be paused",
-            StepKind::Fence,
-            Step::ResumePooler(primary),
-        )
-    })
 }
 
 fn of_running(facts: &Facts, known: &Known, goal: Option<&Goal>) -> Vec<Repair<Step>> {

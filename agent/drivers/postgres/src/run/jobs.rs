@@ -4,11 +4,10 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_agent::driver::process::program::{CommandSpec, run};
+use tenure_agent::driver::process::program::run_to_success;
 use tenure_agent::driver::shell::DriverMemory as _;
 use tenure_agent::driver::{DriverFuture, LongStep};
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::values::Endpoint;
 
 use super::{restore, tail};
 use crate::Postgres;
@@ -23,7 +22,6 @@ use crate::plan::{self, Lowering, Step};
 use crate::settings::Settings;
 use crate::sql::{self, Statement};
 
-const OUTPUT_MAX: usize = 64 * 1024;
 /// A server that hangs must not keep a job running for ever.
 const CHECKPOINT_WITHIN: Duration = Duration::from_secs(1_800);
 
@@ -31,52 +29,6 @@ type Work = DriverFuture<'static, Result<JobOutput, StoreError>>;
 
 fn done(work: impl Future<Output = Result<(), StoreError>> + Send + 'static) -> Work {
     Box::pin(async { work.await.map(|()| JobOutput::Done) })
-}
-
-async fn run_program(
-    argv: &[String],
-    environment: &[(&str, String)],
-    within: Duration,
-) -> Result<(), StoreError> {
-    let ran = run(CommandSpec {
-        argv,
-        verb: None,
-        environment,
-        within,
-        output_max: OUTPUT_MAX,
-    });
-    let ran = ran.await?;
-    match ran.status.success() {
-        true => Ok(()),
-        false => Err(StoreError::Local {
-            what: ran.ending(),
-            why: ran.complaint,
-        }),
-    }
-}
-
-/// A pooler that does not pause costs its clients an error, which is no reason to keep the primary
-/// where it is. One client that is idle in a transaction is enough for that.
-pub(super) async fn pause_pooler(settings: &Settings) {
-    let Some(pooler) = &settings.pooler else {
-        return;
-    };
-    let environment = [("TENURE_SERVICE", settings.instance.service.to_string())];
-    if let Err(why) = run_program(&pooler.pause, &environment, pooler.within).await {
-        tracing::info!(%why, "the pooler has not paused, so its clients may get errors in this switchover");
-    }
-}
-
-async fn resume_pooler(
-    settings: Arc<Settings>,
-    primary: Option<Endpoint>,
-) -> Result<(), StoreError> {
-    let Some(pooler) = &settings.pooler else {
-        return Ok(());
-    };
-    let mut environment = vec![("TENURE_SERVICE", settings.instance.service.to_string())];
-    environment.extend(primary.map(|primary| ("TENURE_PRIMARY", primary.to_string())));
-    run_program(&pooler.resume, &environment, pooler.within).await
 }
 
 /// Sends one statement on a connection of its own.
@@ -110,7 +62,7 @@ async fn start(
     }
     let process = &settings.common.process;
     if let Some(argv) = process.start.as_ref().filter(|_| settings.helper.is_none()) {
-        run_program(argv, &[], process.start_within).await?;
+        run_to_success(argv, &[], process.start_within).await?;
     }
     Ok(JobOutput::Done)
 }
@@ -234,7 +186,6 @@ impl Postgres {
             Step::CheckpointPrimary(primary) => {
                 done(send_alone(own.to(primary), sql::checkpoint(), access))
             }
-            Step::ResumePooler(primary) => done(resume_pooler(settings, primary.clone())),
             Step::SaveTail(tail) => {
                 Box::pin(tail::save(settings, own, tail.clone(), size?, access))
             }
@@ -262,7 +213,7 @@ impl Postgres {
             | Step::EndReaders
             | Step::ResumeReplay
             | Step::EndSenders(_)
-            | Step::PausePooler(_)
+            | Step::HoldClients(_)
             | Step::Depose(_)
             | Step::ReserveSlot(_)
             | Step::Attach(..)

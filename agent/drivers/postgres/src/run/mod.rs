@@ -1,5 +1,6 @@
 //! Takes the plan's steps, and fences the server.
 
+mod clients;
 mod depose;
 mod jobs;
 pub(crate) mod probe;
@@ -168,7 +169,7 @@ impl Postgres {
                 self.host().ask(task, access).await?;
             }
             Step::CompleteSegment => drop(self.host().ask(Task::CompleteSegment, access).await?),
-            Step::PausePooler(_) => jobs::pause_pooler(&self.settings).await,
+            Step::HoldClients(lasting) => self.hold_clients(*lasting).await?,
             Step::Depose(former) => self.depose(former, access),
             Step::ReserveSlot(primary) => self.reserve_slot(primary, access).await?,
             Step::AskForCopy(_) => {}
@@ -182,7 +183,6 @@ impl Postgres {
             | Step::Restore(..)
             | Step::EndRecovery(_)
             | Step::Checkpoint
-            | Step::ResumePooler(_)
             | Step::SaveTail(_)
             | Step::CheckpointPrimary(_)
             | Step::Rewind(..)
@@ -268,8 +268,7 @@ impl Postgres {
             | Step::WritePassfile
             | Step::CompleteSegment
             | Step::Checkpoint
-            | Step::PausePooler(_)
-            | Step::ResumePooler(_)
+            | Step::HoldClients(_)
             | Step::Depose(_)
             | Step::ReserveSlot(_)
             | Step::SaveTail(_)

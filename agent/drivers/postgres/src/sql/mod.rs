@@ -66,6 +66,20 @@ pub(crate) fn literal(text: &str) -> String {
     format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
+/// The sessions of applications that run a statement, or are in a transaction.
+pub(crate) fn open_sessions() -> Query {
+    Query(format!(
+        "SELECT coalesce(json_agg(json_build_object(
+            'id', pid, 'began', coalesce(xact_start::text, ''), 'port', nullif(client_port, -1),
+            'client', concat(usename, '@', coalesce(host(client_addr), 'localhost')),
+            'statement', CASE WHEN state = 'active' AND wait_event IS DISTINCT FROM 'ClientRead' THEN left(query, 500) END
+        ) ORDER BY xact_start), '[]') FROM pg_stat_activity
+        WHERE backend_type = 'client backend' AND (state = 'active' OR state LIKE 'idle in transaction%')
+        AND application_name NOT IN ('{STEPS}', '{PROBE}', '{OTHER}') AND usename <> '{}'",
+        protection::BARRIER_USER
+    ))
+}
+
 pub(crate) fn server() -> Query {
     let text = format!("SELECT json_build_object(
         'version', split_part(current_setting('server_version'), ' ', 1),

@@ -51,14 +51,18 @@ pub(super) fn source_of(status: &Status) -> Option<Endpoint> {
 pub(super) fn unread(settings: &Settings, error: &ConnectionError) -> InspectionFinding {
     let user = &settings.login.username;
     let ConnectionError::Denied(Denial::Login(why) | Denial::Rights(why)) = error else {
-        return InspectionFinding::critical(format!("the server cannot be read ({error})"));
+        return InspectionFinding::critical(format!(
+            "the server cannot be read ({error}). Check that it is running, and check its `listen_addresses` and the \
+             firewall"
+        ));
     };
     if why.starts_with("TLS") {
         return InspectionFinding::critical(error);
     }
     let what = format!(
         "the agent cannot log in as the superuser {user} ({why}). pg_hba.conf must admit {user} from every node, to \
-         the databases postgres and replication. If the account is missing, adopt the primary first, or run this there"
+         the databases postgres and replication. If the account exists, give its password to `tenure adopt` with \
+         --password-file. If it is missing, adopt the primary first, or run this there"
     );
     InspectionFinding::critical(what)
         .repaired_by(sql::create_account(user, InspectionFinding::PASSWORD))

@@ -135,6 +135,7 @@ impl Instance {
             return Some(match order {
                 OperatorOrder::Rebuild(_) => StoreRequest::Rebuild(directive.epoch),
                 OperatorOrder::Restart(_) => StoreRequest::Restart,
+                OperatorOrder::Verify(_) => StoreRequest::Verify,
             });
         }
         let successor = directive.successor.as_ref()?;
@@ -294,7 +295,7 @@ impl Instance {
                 question = Some(Question::ReachesSuccessor);
             }
             StoreRequest::Probe(_) => question = Some(Question::SeesPrimary),
-            StoreRequest::Rebuild(_) | StoreRequest::Restart => {
+            StoreRequest::Rebuild(_) | StoreRequest::Restart | StoreRequest::Verify => {
                 let order = directive.and_then(|directive| directive.operator_order);
                 question = order.map(|order| Question::Order {
                     number: order.number(),
@@ -379,7 +380,7 @@ impl Instance {
     fn take_proof(&mut self, running: Running, proof: Proof, next: u64) {
         match running.request {
             StoreRequest::Fence(_) => self.let_go(next),
-            StoreRequest::Probe(_) | StoreRequest::Rebuild(_) => {}
+            StoreRequest::Probe(_) | StoreRequest::Rebuild(_) | StoreRequest::Verify => {}
             StoreRequest::Restart => {
                 self.seen.stopped_for = self.writes_in.map(|_| StopReason::Restart);
             }

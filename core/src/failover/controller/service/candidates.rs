@@ -95,6 +95,7 @@ pub(crate) fn for_switchover(
         let unfit = candidate
             .unfit_or_locked()
             .or(candidate.leaves.then_some(PassedOver::Leaving))
+            .or(candidate.differs.then_some(PassedOver::Differs))
             .or((!in_sync).then_some(PassedOver::NotInSync));
         match unfit.or((!view.is_linked(candidate.node)).then_some(PassedOver::NotLinked)) {
             Some(why) if named.is_some() => {
@@ -158,6 +159,7 @@ fn candidate(
         load: facts.and_then(|facts| facts.load).unwrap_or(0),
         leaves: view.is_leaving(node) || (goes_on && (barred.is_some() || is_locked)),
         lags: facts.is_some_and(|facts| facts.lags),
+        differs: known.difference().is_some(),
         position: view
             .position(reported.unwrap_or(&Position::Unknown))
             .clone(),

@@ -28,6 +28,8 @@ pub(crate) struct Change {
     /// What the old primary has listed just before the fence of a switchover. The log may not have
     /// that yet.
     pub left_behind: LeftBehind,
+    /// The sessions that the old primary has named at that moment.
+    pub in_the_way: Option<Note>,
     /// Set for as long as the log may still commit the promotion.
     pub proposed: Option<ProposedPromotion>,
 }
@@ -67,6 +69,7 @@ impl Change {
             base,
             timeline: Timeline::new(),
             left_behind: LeftBehind::new(),
+            in_the_way: None,
             proposed: None,
         }
     }
@@ -124,7 +127,17 @@ impl Change {
             lost.extend(self.left_behind.clone());
         }
         let as_evidence = |(kind, what)| Evidence::LeftBehind { kind, what };
-        lost.into_iter().map(as_evidence).collect()
+        let difference = super::replicas::difference(view, to).cloned();
+        let differed = difference.map(|what| Evidence::Differed { what });
+        let in_the_way = self
+            .in_the_way
+            .clone()
+            .map(|sessions| Evidence::InTheWay { sessions });
+        lost.into_iter()
+            .map(as_evidence)
+            .chain(differed)
+            .chain(in_the_way)
+            .collect()
     }
 
     /// The members under the new primary, each with the data that it reports now.

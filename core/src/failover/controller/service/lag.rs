@@ -135,9 +135,8 @@ impl Lags {
     /// Whether a replica's data are too old for reads. Until this leader can tell, the previous
     /// answer stands.
     pub fn is_over_limit(&self, view: &View<'_>, node: NodeId) -> bool {
-        let was_over = view
-            .instance(node)
-            .is_some_and(|instance| instance.report.facts.lags);
+        let logged = view.instance(node).map(|instance| &instance.report.facts);
+        let was_over = logged.is_some_and(|facts| facts.lags && facts.difference().is_none());
         let limit = view.policy.max_lag();
         match self.of(view, node).applied {
             // A lag near the limit would otherwise reset the replica's clients again and again.

@@ -364,6 +364,7 @@ impl ServiceState {
             OperatorRequest::Restart { node, discard, .. } => {
                 OpenOrder::restart(view, ask, node, discard, effects)?
             }
+            OperatorRequest::Verify { node, .. } => OpenOrder::verify(view, ask, node, effects)?,
             OperatorRequest::Switchover { .. }
             | OperatorRequest::Failover { .. }
             | OperatorRequest::Reseed { .. } => {

@@ -1,7 +1,7 @@
-//! An operator's order to one instance: to replace its data, or to restart.
+//! An operator's order to one instance: to replace its data, to restart, or to compare its data.
 //!
 //! For a rebuild, the leader takes a working replica out of the members first, so that the others
-//! have all that it has acknowledged. It passes either order on, and waits until the instance's
+//! have all that it has acknowledged. It passes each order on, and waits until the instance's
 //! driver has noted it. The copy itself is an ordinary attach, and the restart an ordinary exit.
 
 use super::{View, left_behind, replicas, restraint, serving, start::find};
@@ -112,6 +112,32 @@ impl OpenOrder {
         })
     }
 
+    pub fn verify(
+        view: &View<'_>,
+        ask: u64,
+        node: NodeRef,
+        effects: &mut Effects,
+    ) -> Result<Self, Blocker> {
+        let (node, service) = (find(view, node)?, view.name.clone());
+        let primary = view.primary_node().ok_or(Blocker::NoPrimary { service })?;
+        if node == primary {
+            let node = view.ctx.name_of(node);
+            return Err(Blocker::AlreadyPrimary { node });
+        }
+        check_running(view, node)?;
+        Ok(Self {
+            ask,
+            node,
+            must_leave: false,
+            order: OperatorOrder::Verify(effects.next_number()),
+            source: Moved {
+                to: primary,
+                epoch: view.assignment.epoch,
+            },
+            since: view.now,
+        })
+    }
+
     /// Promise 11: without a working primary, the replica may have the last copy of acknowledged
     /// writes.
     fn has_source(&self, view: &View<'_>) -> bool {
@@ -148,6 +174,7 @@ impl OpenOrder {
             (None, _) => Ok(self.source),
             (Some(why), OperatorOrder::Rebuild(_)) => Err(Blocker::NotRebuilt { node, why }),
             (Some(why), OperatorOrder::Restart(_)) => Err(Blocker::NotRestarted { node, why }),
+            (Some(why), OperatorOrder::Verify(_)) => Err(Blocker::NotVerified { node, why }),
         })
     }
 }

@@ -14,7 +14,7 @@
 use super::{View, observed::Observed};
 use crate::failover::decision::{Replica, ReplicaState};
 use crate::records::{AckControl, CopyNeed, OptOut, PassedOver};
-use crate::values::NodeId;
+use crate::values::{NodeId, Note};
 
 pub(super) fn evaluate(view: &View<'_>, observed: &Observed, node: NodeId) -> Replica {
     let lag = observed.lags.of(view, node);
@@ -22,6 +22,7 @@ pub(super) fn evaluate(view: &View<'_>, observed: &Observed, node: NodeId) -> Re
         None => ReplicaState::Unknown,
         Some(status) if !status.linked => ReplicaState::Unlinked,
         Some(_) if is_reader(view, node) => ReplicaState::Reader,
+        Some(_) if difference(view, node).is_some() => ReplicaState::Differs,
         Some(_) if lag.received >= Some(view.policy.max_lag()) => ReplicaState::Behind,
         // A standby has no data to offer, so it counts only while it could start its program.
         Some(status) if view.policy.stateless && !status.report.health.serves() => {
@@ -43,7 +44,17 @@ pub(crate) fn all(view: &View<'_>, observed: &Observed) -> Vec<Replica> {
 /// Whether a replica would acknowledge a write in time, also under the next primary.
 pub(crate) fn acknowledges(view: &View<'_>, observed: &Observed, node: NodeId) -> bool {
     let state = evaluate(view, observed, node).state;
-    matches!(state, ReplicaState::InSync | ReplicaState::Syncing)
+    matches!(
+        state,
+        ReplicaState::InSync | ReplicaState::Syncing | ReplicaState::Differs
+    )
+}
+
+/// In what a replica is known to differ from its primary. A silent one keeps what the log has.
+pub(crate) fn difference<'a>(view: &'a View<'_>, node: NodeId) -> Option<&'a Note> {
+    let heard = view.status(node).map(|status| &status.report);
+    let report = heard.or_else(|| Some(&view.instance(node)?.report))?;
+    report.facts.difference()
 }
 
 /// The setting by which an operator keeps an instance from becoming primary.

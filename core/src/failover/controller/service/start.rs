@@ -234,7 +234,9 @@ pub(super) fn on_request(
             };
             fail_over(view, observed, order, effects)
         }
-        OperatorRequest::Rebuild { .. } | OperatorRequest::Restart { .. } => {
+        OperatorRequest::Rebuild { .. }
+        | OperatorRequest::Restart { .. }
+        | OperatorRequest::Verify { .. } => {
             unreachable!("an order to one instance changes no primary")
         }
     }

@@ -52,6 +52,8 @@ pub struct Candidate {
     pub leaves: bool,
     /// Whether it is further behind than the policy `max_lag` allows.
     pub lags: bool,
+    /// Whether its definitions or rows are known to differ from the primary's.
+    pub differs: bool,
     /// The major and the minor version of its store.
     pub release: (u32, u32),
     /// Its position, by its survey answer or its latest heartbeat.
@@ -391,6 +393,7 @@ fn passed_over(input: &FailoverInput<'_>, other: &Answer<'_>, chosen: &Answer<'_
     let by = offsets.map_or(0, |(own, chosen)| own.abs_diff(chosen));
     match (&other.position, other.position.compare(&chosen.position)) {
         (Position::Unknown, _) => PassedOver::NoPosition,
+        (_, Comparison::Equal) if other.candidate.differs => PassedOver::Differs,
         (_, Comparison::Equal) => PassedOver::LessPreferred,
         (Position::Empty, _) => PassedOver::NoData,
         (_, Comparison::Behind) => PassedOver::Behind { by },

@@ -132,6 +132,7 @@ pub(super) fn ranked<'a>(input: &'a FailoverInput<'_>) -> Vec<Answer<'a>> {
         let is_avoided = input.avoid.is_some() && candidate.zone == input.avoid;
         let preference = (
             candidate.unfit.is_some(),
+            candidate.differs,
             input.intended != Some(candidate.node),
             is_avoided,
             candidate.failed_in,

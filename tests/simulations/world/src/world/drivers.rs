@@ -347,6 +347,7 @@ impl<M: Model> AnyDriver for Driver<M> {
                 ..Proof::at(Position::Unknown)
             }),
             StoreRequest::Restart => Err(Failure::Failed(refused("no model restarts on order"))),
+            StoreRequest::Verify => Err(Failure::Failed(refused("no model has rows"))),
             StoreRequest::Rebuild(epoch) => match self.model.rebuild(world, at, *epoch) {
                 Ok(()) => Ok(Proof::at(Position::Unknown)),
                 Err(error) => Err(Failure::Failed(error)),

@@ -174,6 +174,7 @@ fn words(request: &StoreRequest) -> Option<String> {
         StoreRequest::Fence(FenceKind::Full) => "fence".to_owned(),
         StoreRequest::Rebuild(_) => "give up all data".to_owned(),
         StoreRequest::Restart => "restart".to_owned(),
+        StoreRequest::Verify => "verify".to_owned(),
         StoreRequest::Probe(primary) => format!("does {primary} answer"),
         StoreRequest::Reach { goal, aspect } => match (goal, aspect) {
             (_, Aspect::Members | Aspect::Position) => return None,

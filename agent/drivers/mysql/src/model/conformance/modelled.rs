@@ -109,7 +109,10 @@ impl Deployment for Modelled {
                         .fence(&mut self.world, at, *kind, Answer::Arrives),
                 )
             }
-            StoreRequest::Probe(_) | StoreRequest::Rebuild(_) | StoreRequest::Restart => {
+            StoreRequest::Probe(_)
+            | StoreRequest::Rebuild(_)
+            | StoreRequest::Restart
+            | StoreRequest::Verify => {
                 unreachable!("the script has no such request")
             }
         };

@@ -97,7 +97,10 @@ impl Modelled {
                 self.model.concluded(&mut self.world, at, request, Ok(None));
                 Some(Proof::at(position))
             }
-            StoreRequest::Probe(_) | StoreRequest::Rebuild(_) | StoreRequest::Restart => {
+            StoreRequest::Probe(_)
+            | StoreRequest::Rebuild(_)
+            | StoreRequest::Restart
+            | StoreRequest::Verify => {
                 unreachable!("the script has no such request")
             }
         }

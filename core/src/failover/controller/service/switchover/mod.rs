@@ -33,7 +33,7 @@ use crate::failover::decision::{Blocker, SwitchoverStep};
 use crate::failover::{InstanceStatus, Presence, PrimaryState};
 use crate::records::{Cause, Completeness, Considered, Discard, Evidence, FenceProof, Phase};
 use crate::state::{Command, Outcome};
-use crate::values::{Member, Millis, Moment, NodeId, Position};
+use crate::values::{Member, Millis, Moment, NodeId, Note, Position};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Switchover {
@@ -210,6 +210,7 @@ impl Switchover {
         }
         if matches!(&self.step, Step::CatchUp(goal) if goal.is_reached(view, to)) {
             self.change.left_behind = left_behind::of_move(view, to);
+            self.change.in_the_way = self.in_the_way(view);
             (self.step, self.since) = (Step::Fence, now);
         }
         if let (Step::Fence, Some((PrimaryState::Idle(_), at))) = (&self.step, self.reply(view)) {
@@ -231,6 +232,10 @@ impl Switchover {
     pub fn compare_again(&mut self, view: &View<'_>) {
         self.change.proposed = None;
         (self.step, self.since) = (Step::Fence, view.now);
+    }
+
+    fn in_the_way(&self, view: &View<'_>) -> Option<Note> {
+        view.facts(self.change.primary.node)?.in_the_way.clone()
     }
 
     fn has_fence_begun(&self) -> bool {
@@ -279,6 +284,7 @@ impl Switchover {
                 to: name(to),
                 step: self.step(),
                 waited: view.now.since(self.since),
+                in_the_way: self.in_the_way(view),
             });
         }
         // A primary may well obey the fence by ending its process.

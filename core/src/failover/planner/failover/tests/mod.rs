@@ -43,6 +43,7 @@ fn candidate(node: u64) -> Candidate {
         load: 0,
         leaves: false,
         lags: false,
+        differs: false,
         release: (0, 0),
         position: at("h", 100),
         test_write: None,
@@ -192,6 +193,17 @@ fn zones(message: &mut Message, of: [&str; 3]) {
     for (candidate, zone) in message.candidates.iter_mut().zip(of) {
         candidate.zone = Some(word(Zone::new, zone));
     }
+}
+
+#[test]
+fn a_replica_with_other_rows_comes_last_among_those_with_the_latest_writes() {
+    let mut message = changed(|message| {
+        (message.of(2).differs, message.of(2).preference) = (true, 900);
+        message.intended = Some(2);
+    });
+    assert_eq!(message.choose().expect("a successor").to, NodeId(3));
+    message.of(2).position = at("h", 101);
+    assert_eq!(message.choose().expect("a successor").to, NodeId(2));
 }
 
 /// Each row adds a difference of higher priority than the previous row's, and that difference
