@@ -4,6 +4,7 @@
 pub mod conditions;
 pub mod group;
 pub mod load;
+pub mod mariadb;
 pub mod postgres;
 pub mod report;
 pub mod run;

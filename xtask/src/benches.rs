@@ -29,6 +29,8 @@ enum Name {
     Singleton,
     /// Files and repositories beside plain git and plain copies. It needs root.
     Copies,
+    /// The comparison of MariaDB's rows beside `pt-table-checksum`, and its cost.
+    Sameness,
     /// 10,000 agents, 10,000 watchers, 2,000 services and a million items.
     Size,
 }
@@ -102,7 +104,7 @@ impl Bench {
             Name::Failover if self.has("--clients") => &[Need::Tests],
             Name::Failover if self.is_of("mysql") => &[Need::Bench, Need::Mysql],
             Name::Failover if self.is_of("postgres") => &[Need::Patroni],
-            Name::Failover | Name::Proxy => &[Need::Bench],
+            Name::Failover | Name::Proxy | Name::Sameness => &[Need::Bench],
             Name::Copies => &[Need::Copies],
             Name::Size => &[],
         }
@@ -142,6 +144,7 @@ impl Bench {
             Name::Proxy => "proxy",
             Name::Singleton => "singleton",
             Name::Copies => "copies",
+            Name::Sameness => "sameness",
             Name::Size => "size",
         }
     }

@@ -63,6 +63,7 @@ const PROGRAMS: &[Program] = &[
     ("mariadbd",       "mariadb-server=1:10.11.*", "mariadbd",       &[Tests, Upgrade, Bench]),
     ("mariadb-backup", "mariadb-backup=1:10.11.*", "mariadbd",       &[Tests, Bench]),
     ("sysbench",       "sysbench",                 "sysbench",       &[Bench]),
+    ("pt-table-checksum", "percona-toolkit",       "percona",        &[Bench]),
     ("pgbouncer",      "pgbouncer",                "pgbouncer",      &[Tests]),
     ("pgbackrest",     "pgbackrest",               "pgbackrest",     &[Tests]),
     // Its programs are not in `PATH`. The package also makes the user that PostgreSQL 18 runs as.
