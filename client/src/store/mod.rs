@@ -144,6 +144,10 @@ pub trait Store: Send + 'static {
         Err(StoreError::not_compared())
     }
 
+    /// Hears that the leader has chosen the instance as primary. It may not take writes for that:
+    /// if the lease is late, the next request is a fence.
+    fn chosen(&mut self) {}
+
     /// Hears that the node's maintenance has ended, in which an operator may have changed the data.
     fn maintained(&mut self) {}
 

@@ -124,6 +124,10 @@ impl Reconciler {
 
     /// Says what the instance should be. The repairs see this, also while the store is stopped.
     pub fn set_goal(&mut self, goal: Option<Goal>) {
+        let is_primary = |goal: &Option<Goal>| matches!(goal, Some(Goal::Primary(_)));
+        if is_primary(&goal) && !is_primary(&self.state.goal) {
+            self.store.chosen();
+        }
         self.state.goal = goal;
     }
 
@@ -180,6 +184,8 @@ trait AnyStore: Send {
 
     fn changed(&mut self) -> BoxFuture<'_, ()>;
 
+    fn chosen(&mut self);
+
     fn maintained(&mut self);
 }
 
@@ -202,6 +208,10 @@ impl<S: Store> AnyStore for S {
 
     fn changed(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(Store::changed(self))
+    }
+
+    fn chosen(&mut self) {
+        Store::chosen(self);
     }
 
     fn maintained(&mut self) {

@@ -6,9 +6,11 @@ use tenure_client::ReseedOptions;
 use tenure_core::health::Severity;
 use tenure_core::records::{Cause, Health};
 use testkit::postgres::config::Version;
+use testkit::postgres::server::Postgres;
 use tokio_postgres::Client;
 
 use super::deployment::{ALL, Deployment, Plan};
+use crate::stores::conformance::a_first_primary_keeps_its_position_through_an_early_fence;
 use crate::stores::deployment::node;
 
 impl Deployment {
@@ -195,4 +197,11 @@ async fn a_change_of_the_files_is_named_until_it_is_undone() {
         deployment.judged(Severity::Ok).await;
     }
     deployment.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
+async fn a_first_primary_whose_first_lease_is_late_returns_with_its_position() {
+    let opening = ["SELECT pg_promote()", "CREATE TABLE earlier (n int)"];
+    a_first_primary_keeps_its_position_through_an_early_fence::<Postgres>(&opening).await;
 }

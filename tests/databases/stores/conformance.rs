@@ -602,3 +602,46 @@ pub async fn a_driver_reports_a_stall_whenever_its_store_begins_to_hang<S: Confo
     let unreported: Vec<String> = stalls.into_iter().filter_map(Result::err).collect();
     assert!(unreported.is_empty(), "{unreported:#?}");
 }
+
+/// The first lease may be late, and then the first request is a fence. If that is a restart, a
+/// failover follows, which needs the position. `opening` makes a new store take writes.
+pub async fn a_first_primary_keeps_its_position_through_an_early_fence<S: Conforms>(
+    opening: &[&str],
+) {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut store = S::prepare(
+        &Plan::default(),
+        directory.path(),
+        directory.path().join("store"),
+        1,
+    );
+    store.start().expect("it starts");
+    store.wait_until_up(S::WAIT).await.expect("it answers");
+    for command in opening {
+        store.type_in(command).await;
+    }
+    assert!(store.truth().await.takes_writes);
+    let proxy = FaultyProxy::to(store.address()).await.expect("a port");
+    let driver = driver_of(&store, &proxy, SETTINGS, &directory);
+    let mut node = Node {
+        driver,
+        proxy,
+        store,
+    };
+    node.observe().await;
+    node.driver.set_goal(Some(Goal::Primary(PrimaryGoal {
+        epoch: Epoch(1),
+        acks: Acks::WaitFor(0),
+        members: Default::default(),
+        pause: None,
+    })));
+    node.driver.carry_out(FENCE, None).await.expect("a fence");
+    node.driver.set_goal(Some(Goal::Idle));
+    node.comes_back().await;
+    let proof = node
+        .driver
+        .carry_out(DETACH, None)
+        .await
+        .expect("an answer");
+    assert!(proof.position.history().is_some(), "{proof:?}");
+}

@@ -212,6 +212,10 @@ impl Database for Postgres {
         opened.err().is_none_or(|why| why.is_answer())
     }
 
+    fn chosen(&mut self) {
+        self.remember(|memory, _| memory.note_chosen());
+    }
+
     async fn restart(&mut self, access: &WriteAccess) -> Result<(), StoreError> {
         // The operator may have changed the files a moment ago.
         self.upkeep = Every::default();

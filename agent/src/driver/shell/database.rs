@@ -97,6 +97,9 @@ pub trait Database: Tasks {
         Err(StoreError::not_compared())
     }
 
+    /// As [`Store::chosen`](tenure_client::Store::chosen).
+    fn chosen(&mut self) {}
+
     /// As [`Store::maintained`](tenure_client::Store::maintained).
     fn maintained(&mut self) {}
 

@@ -109,6 +109,10 @@ where
         self.database.verify()
     }
 
+    fn chosen(&mut self) {
+        self.database.chosen();
+    }
+
     fn maintained(&mut self) {
         self.database.maintained();
     }

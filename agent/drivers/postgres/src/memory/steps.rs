@@ -10,7 +10,7 @@ use tenure_core::values::{Epoch, Millis, Moment, Position};
 use super::{HANDS_OVER_FOR, Memory};
 use crate::facts::jobs::{Job, JobOutput};
 use crate::facts::names::StandbyList;
-use crate::facts::snapshot::{Setting, Values};
+use crate::facts::snapshot::{Setting, Snapshot, Values};
 use crate::facts::wal::Lsn;
 use crate::facts::{Facts, Reading, Replacement, Role};
 use crate::plan::{Lowering, Step};
@@ -116,6 +116,17 @@ impl Memory {
         }
     }
 
+    /// The data of a first primary are the service's from the moment it is chosen. If its first
+    /// lease were late, it would otherwise return from the fence with foreign data, and no failover
+    /// could end.
+    pub(crate) fn note_chosen(&mut self) {
+        let notes = &self.known.notes;
+        if !notes.is_managed() && notes.is_standalone {
+            let own = self.process.latest.clone();
+            self.take_role(Role::Primary, own.as_ref());
+        }
+    }
+
     /// After a rewind or a copy, a server may need more WAL of that primary before it opens, and
     /// its agent cannot point it elsewhere before it has opened.
     fn see_epoch(&mut self, present: Epoch) {
@@ -150,7 +161,7 @@ impl Memory {
             Step::Checkpoint => process.wants_checkpoint = false,
             Step::Promote(_) => {
                 self.is_fenced = false;
-                self.take_role(Role::Primary, facts);
+                self.take_role(Role::Primary, facts.map(|facts| &facts.own));
             }
             Step::HoldClients(_) => notes.is_resume_due = !self.known.settings.poolers.is_empty(),
             Step::Depose(_) => self.former = None,
@@ -159,7 +170,7 @@ impl Memory {
                 notes.rejoin.note(permit);
                 (notes.link, notes.needs_copy) = (Some(link.clone()), None);
                 notes.own_timeline = None;
-                self.take_role(Role::Standby, facts);
+                self.take_role(Role::Standby, facts.map(|facts| &facts.own));
                 self.give_up_copy();
             }
             Step::SaveTail(tail) => process.tail = Some((tail.to, None)),
@@ -204,10 +215,10 @@ impl Memory {
         notes.list = Some(list);
     }
 
-    fn take_role(&mut self, role: Role, facts: Option<&Facts>) {
+    fn take_role(&mut self, role: Role, own: Option<&Snapshot>) {
         let notes = &mut self.known.notes;
         (notes.role, notes.is_standalone) = (role, false);
-        notes.system = facts.map(|facts| facts.own.server.system.clone());
+        notes.system = own.map(|own| own.server.system.clone());
         match role {
             Role::Primary => {
                 (notes.needs_copy, notes.rebuild, self.primary) = (None, None, None);
@@ -372,7 +383,7 @@ impl Memory {
             (_, Aspect::Position) | (Goal::Idle, _) => {}
             (Goal::Primary(_), _) => {
                 if *aspect == Aspect::Role {
-                    self.take_role(Role::Primary, Some(facts));
+                    self.take_role(Role::Primary, Some(&facts.own));
                     self.blocked = None;
                 }
                 self.known.notes.list = Some(facts.own.status.list());
