@@ -18,7 +18,7 @@ use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::values::grammar;
 
 use super::disks::{self, Shelves, TABLESPACES, WAL};
-use super::{Lock, SHUTS_DOWN_WITHIN, limits, make_standby, processes};
+use super::{Lock, SHUTS_DOWN_WITHIN, limits, make_standby, processes, signal};
 use crate::facts::Layout;
 use crate::facts::snapshot::Values;
 
@@ -147,6 +147,7 @@ pub(super) fn rewind(
 ) -> Result<(), StoreError> {
     let datadir = &layout.datadir;
     let (lock, ending) = (Lock::of_data(datadir)?, REWOUND);
+    let had_socket = signal::has_socket(datadir);
     begin(datadir, access)?;
     let shelves = Shelves { datadir, ending };
     shelves.fill().map_err(not_moved(datadir))?;
@@ -167,6 +168,9 @@ pub(super) fn rewind(
         let what =
             "pg_rewind has found nothing to rewind, although the histories differ".to_owned();
         return Err(StoreError::Stalled { what });
+    }
+    if had_socket {
+        signal::renew_socket(datadir, access)?;
     }
     finish(layout, settings, &lock, access)
 }
@@ -299,6 +303,7 @@ pub(super) fn swap(
             "the agent makes another",
         ));
     }
+    let had_socket = signal::has_socket(datadir);
     begin(datadir, access)?;
     let exchange = || {
         for emptied in aside.emptied() {
@@ -308,5 +313,8 @@ pub(super) fn swap(
         shelves(NEW).put_back()
     };
     exchange().map_err(not_moved(datadir))?;
+    if had_socket {
+        signal::renew_socket(datadir, access)?;
+    }
     finish(layout, settings, &lock, access)
 }

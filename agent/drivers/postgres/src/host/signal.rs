@@ -33,3 +33,18 @@ pub(super) fn make_socket(datadir: &Path, _: &WriteAccess) -> Result<(), StoreEr
     mknodat(CWD, &socket, FileType::Socket, Mode::RUSR | Mode::WUSR, 0)
         .map_err(|why| StoreError::file("cannot create", &socket, why))
 }
+
+pub(super) fn has_socket(datadir: &Path) -> bool {
+    datadir.join(Layout::SIGNAL).exists()
+}
+
+/// Makes the socket anew for data that have come from another server, and removes what that has
+/// left in its place. A backup right after the start would otherwise have the file.
+pub(super) fn renew_socket(datadir: &Path, access: &WriteAccess) -> Result<(), StoreError> {
+    for file in [SIGNAL, Layout::SIGNAL].map(|name| datadir.join(name)) {
+        if file.exists() {
+            fs::remove_file(&file).map_err(|why| StoreError::file("cannot remove", &file, why))?;
+        }
+    }
+    make_socket(datadir, access)
+}
