@@ -46,13 +46,19 @@ pub(super) fn promote(
         let (node, health, why) = (view.ctx.name_of(to), report.health, report.note.clone());
         return Err(Blocker::FirstIsUnhealthy { node, health, why });
     }
+    // Under load a replica also lacks data, and that refusal would suggest accepting a loss.
+    let unmanaged = view.facts(to).and_then(|facts| facts.unmanaged);
+    if unmanaged.is_some_and(|found| found.follows) && !accept_loss {
+        let node = view.ctx.name_of(to);
+        return Err(Blocker::FirstFollows { node });
+    }
     let checked = check_other_data(view, to);
     let mut evidence = vec![Evidence::NoPrimaryYet];
     match checked {
         Err(_) if accept_loss => evidence.push(Evidence::Reseeded),
         Ok(()) | Err(_) => checked?,
     }
-    check_adoption(view, to, accept_loss)?;
+    check_adoption(view, to)?;
     check_recorded_epochs(view, to, accept_loss)?;
     let promotion = Promotion {
         to: known.member,
@@ -87,17 +93,11 @@ fn check_other_data(view: &View<'_>, to: NodeId) -> Result<(), Blocker> {
 
 /// Holds the first promotion while it would disturb the replication that somebody has set up by
 /// hand.
-fn check_adoption(view: &View<'_>, to: NodeId, accept_loss: bool) -> Result<(), Blocker> {
-    let Some(Unmanaged {
-        attached, follows, ..
-    }) = view.facts(to).and_then(|facts| facts.unmanaged)
-    else {
+fn check_adoption(view: &View<'_>, to: NodeId) -> Result<(), Blocker> {
+    let Some(Unmanaged { attached, .. }) = view.facts(to).and_then(|facts| facts.unmanaged) else {
         return Ok(());
     };
     let node = view.ctx.name_of(to);
-    if follows && !accept_loss {
-        return Err(Blocker::FirstFollows { node });
-    }
     // The new primary would cut all links to get rid of a replica that is no member yet, and then
     // refuse writes.
     let serves = |node: &NodeId| {
