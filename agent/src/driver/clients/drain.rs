@@ -81,7 +81,7 @@ pub trait SessionList: Send {
 
 /// When the wait for transactions ends. On a busy machine, short transactions need more than their
 /// time, and to cancel the switchover does less harm than to break them off.
-struct Patience {
+struct Deadline {
     ends: Instant,
     ends_at_latest: Instant,
     /// How long a sign of progress keeps the wait going.
@@ -90,7 +90,7 @@ struct Patience {
     has_left: BTreeMap<u64, bool>,
 }
 
-impl Patience {
+impl Deadline {
     fn new(within: Duration, now: Instant) -> Self {
         Self {
             ends: now + within,
@@ -124,7 +124,7 @@ pub(super) async fn drain(
     within: Duration,
     until: Instant,
 ) -> Result<Vec<OpenSession>, StoreError> {
-    let (proxies, mut patience) = (gatekeeper.proxies(), Patience::new(within, Instant::now()));
+    let (proxies, mut deadline) = (gatekeeper.proxies(), Deadline::new(within, Instant::now()));
     gatekeeper.announce(GateOrder::default(), BTreeSet::new(), until);
     // Nothing keeps a direct client from beginning another transaction, so only its first counts.
     let mut awaited: Option<BTreeSet<(u64, String)>> = None;
@@ -136,15 +136,15 @@ pub(super) async fn drain(
         let now = BTreeSet::from_iter(now);
         let awaited = awaited.get_or_insert_with(|| now.clone());
         awaited.retain(|transaction| now.contains(transaction));
-        if was_last && (standing.is_quiet || Instant::now() >= patience.ends + LAST_WITHIN) {
+        if was_last && (standing.is_quiet || Instant::now() >= deadline.ends + LAST_WITHIN) {
             return Ok(open);
         }
         if standing.is_quiet && awaited.is_empty() {
             return Ok(Vec::new());
         }
         if !was_last {
-            patience.note(&open.iter().map(|one| one.id).collect(), Instant::now());
-            was_last = Instant::now() >= patience.ends;
+            deadline.note(&open.iter().map(|one| one.id).collect(), Instant::now());
+            was_last = Instant::now() >= deadline.ends;
         }
         let ports = |is_waiting: bool| {
             let alike = open
@@ -187,7 +187,7 @@ mod tests {
     fn the_wait_goes_on_while_transactions_end_but_not_for_ever() {
         let began = Instant::now();
         let at = |millis| began + Duration::from_millis(millis);
-        let mut patience = Patience::new(Duration::from_millis(400), began);
+        let mut deadline = Deadline::new(Duration::from_millis(400), began);
         let table: [(&[u64], u64, u64); 6] = [
             (&[1, 2, 3], 0, 400),
             (&[1, 2, 3], 390, 400),
@@ -197,8 +197,8 @@ mod tests {
             (&[1], 700, 800),
         ];
         for (open, now, ends) in table {
-            patience.note(&open.iter().copied().collect(), at(now));
-            assert_eq!(patience.ends, at(ends), "at {now}");
+            deadline.note(&open.iter().copied().collect(), at(now));
+            assert_eq!(deadline.ends, at(ends), "at {now}");
         }
     }
 

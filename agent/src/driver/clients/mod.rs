@@ -21,7 +21,7 @@ pub(crate) use gatekeeper::Gatekeeper;
 pub use pooler::{Pooler, PoolerPrograms, Poolers};
 
 /// The part of a pause for which the agent waits for transactions. The rest is for the switchover.
-const PATIENCE_SHARE: u32 = 4;
+const WAITING_SHARE: u32 = 4;
 /// One session that is idle in its transaction keeps all others waiting for this long at most.
 const DRAINS_WITHIN: Duration = Duration::from_secs(1);
 /// The time that the proxies get even after a pooler has used it all.
@@ -61,13 +61,13 @@ impl Clients {
         lasting: Duration,
         sessions: &mut impl SessionList,
     ) -> Result<(), StoreError> {
-        let (began, patience) = (Instant::now(), lasting / PATIENCE_SHARE);
+        let (began, allowed) = (Instant::now(), lasting / WAITING_SHARE);
         self.poolers.resume_at(began + lasting);
         if self.gatekeeper.prolong(began + lasting) {
             return Ok(());
         }
-        self.poolers.pause(patience).await;
-        let within = patience.saturating_sub(began.elapsed());
+        self.poolers.pause(allowed).await;
+        let within = allowed.saturating_sub(began.elapsed());
         let within = within.clamp(DRAINS_AT_LEAST, DRAINS_WITHIN);
         let left = drain::drain(&self.gatekeeper, sessions, within, began + lasting).await;
         let left = left.unwrap_or_else(|why| {

@@ -135,11 +135,11 @@ impl Poolers {
 
     /// A pooler that does not pause costs its clients an error, which is no reason to keep the
     /// primary where it is. One client that is idle in a transaction is enough for that.
-    pub(super) async fn pause(&mut self, patience: Duration) {
+    pub(super) async fn pause(&mut self, within: Duration) {
         // A late resume would end this pause.
         self.running.shutdown().await;
         let pausing = Vec::from_iter(self.all.iter().map(|pooler| pooler.pause()));
-        if let Err(why) = all_within(pausing, "the pause", patience.min(self.within)).await {
+        if let Err(why) = all_within(pausing, "the pause", within.min(self.within)).await {
             tracing::info!(%why, "a pooler has not paused, so its clients may get errors in this switchover");
         }
     }
