@@ -58,8 +58,8 @@ pub async fn run(args: ProxyArgs, json: bool) -> Result<Exit, CommandError> {
     // An operator may send the agent's signal for an upgrade to every process with this program's
     // name.
     let _ignored = signals::Upgrade::new()?;
-    let proxy_dir = config.proxy_dir().to_owned();
     let mut proxies = Proxies::start(config).map_err(CommandError::fatal)?;
+    let socket = proxies.socket();
     daemon::ready();
     // On a task, so that it starves together with the connections.
     tokio::spawn(daemon::feed_watchdog(async || true));
@@ -70,7 +70,7 @@ pub async fn run(args: ProxyArgs, json: bool) -> Result<Exit, CommandError> {
             },
             () = reload.next() => {}
             _ = stop.next() => break,
-            () = until_deleted(&proxy_dir) => break,
+            () = until_deleted(&socket) => break,
         }
         let file = file.clone();
         match tokio::task::spawn_blocking(move || load(&file))
@@ -88,9 +88,10 @@ pub async fn run(args: ProxyArgs, json: bool) -> Result<Exit, CommandError> {
     }
 }
 
-/// Without its socket, no agent could ever reach this process again, or replace it.
-async fn until_deleted(proxy_dir: &Path) {
-    while tokio::fs::try_exists(proxy_dir).await.unwrap_or(true) {
+/// Without its socket, no agent could ever reach this process again, or replace it. The directory
+/// shows nothing, because saving a route makes it anew.
+async fn until_deleted(socket: &Path) {
+    while tokio::fs::try_exists(socket).await.unwrap_or(true) {
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }

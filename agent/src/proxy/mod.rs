@@ -24,7 +24,7 @@ mod tests;
 mod vouchers;
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -139,6 +139,12 @@ impl Proxies {
         };
         proxies.start_missing();
         Ok(proxies)
+    }
+
+    /// The path of the control socket.
+    #[must_use]
+    pub fn socket(&self) -> PathBuf {
+        self.config.proxy_dir.join(SOCKET)
     }
 
     /// Answers the agent until a request needs the caller, which must then reload or stop. You may

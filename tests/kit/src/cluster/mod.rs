@@ -394,6 +394,12 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
+        // A proxy outlives its agent, and ends once its socket is gone. The directory's removal
+        // stops at a file that the proxy writes meanwhile, which would then slow down later tests.
+        let entries = std::fs::read_dir(self.dir()).into_iter().flatten();
+        for entry in entries.flatten() {
+            let _may_be_missing = std::fs::remove_file(entry.path().join("proxies/proxy.sock"));
+        }
         if !std::thread::panicking() {
             return;
         }
