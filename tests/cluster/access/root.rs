@@ -80,7 +80,7 @@ async fn a_redis_gets_no_file_of_another_user_changed() {
     let script = r#"
 install -o 7400 /dev/null ~/roots/haproxy.cfg; redis ~/roots/haproxy.cfg; chown 0 ~/roots/haproxy.cfg
 printf '[[services]]\nname="redis-server"\ndriver="redis"\nendpoint="10.0.0.1:6379"\n' >> ~/tenure/agent.toml
-tenure adopt --port 6379 --user 7400 --no-proxy > ~/said
+exits 1 tenure adopt --port 6379 --user 7400 --no-proxy
 [ "$(ls ~/roots)" = haproxy.cfg ]; grep 'does not own that file' ~/said
 exits 1 grep include ~/roots/haproxy.cfg
 "#;

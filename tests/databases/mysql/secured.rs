@@ -88,9 +88,10 @@ impl Deployment {
             std::fs::write(self.stores[&node].files.password(), "new").expect("written");
         }
         self.until("a new password of its own for each account", async || {
-            let mut all = std::collections::BTreeSet::from_iter(before.clone());
-            all.extend(self.locally(1, hashes).await);
-            (all.len() == 2 * before.len()).then_some(())
+            // The agent may make a further account meanwhile.
+            let now = self.locally(1, hashes).await;
+            let all = std::collections::BTreeSet::from_iter(before.iter().chain(&now));
+            (all.len() == before.len() + now.len()).then_some(())
         })
         .await;
     }

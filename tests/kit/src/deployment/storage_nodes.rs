@@ -332,7 +332,7 @@ impl Deployment {
             server.kill().expect("it ran until now");
         }
         self.says(
-            &["restore", backup, "--config", "server-1.toml", "--yes"],
+            &["recover", backup, "--config", "server-1.toml", "--yes"],
             0,
         )
         .await;
