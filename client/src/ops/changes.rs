@@ -321,7 +321,7 @@ impl Ops {
                 sleep(LOOK_EVERY).await;
                 continue;
             };
-            let pending = self.pending_findings(service, primary.node_id).await?;
+            let mut pending = self.pending_findings(service, primary.node_id).await?;
             let awaited = pending
                 .iter()
                 .find(|finding| !needs_operator(&finding.what.reason));
@@ -330,6 +330,10 @@ impl Ops {
                     waiting(awaited_after_start(&finding.what.reason));
                 }
                 Some(_) | None => {
+                    // With many tables the first comparison takes longer, and failover works.
+                    pending.retain(|finding| {
+                        !matches!(finding.what.reason, Problem::DataUnknown { .. })
+                    });
                     return Ok(StartView {
                         service: service.clone(),
                         primary: primary.node,
@@ -820,6 +824,8 @@ fn awaited_after_start(problem: &Problem) -> String {
         Problem::Unguarded(_) | Problem::TooFewReplicas { .. }
     ) {
         "the replicas to catch up"
+    } else if matches!(problem, Problem::DataUnknown { .. }) {
+        "the first comparison of the replicas' data"
     } else {
         "all instances to become healthy"
     };

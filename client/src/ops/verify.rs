@@ -36,8 +36,6 @@ pub struct VerifiedReplica {
     pub differs: Option<Note>,
     /// Why some or all of its data were not compared. Null if all were.
     pub obstacle: Option<Note>,
-    /// How many values changed too often to be compared.
-    pub restless: u32,
 }
 
 impl VerifyView {
@@ -80,7 +78,6 @@ impl Order {
                 (self.percent, self.heard_at) = (ordered.percent, Instant::now());
                 self.result.differs.clone_from(&found.differs);
                 self.result.obstacle.clone_from(&found.obstacle);
-                self.result.restless = ordered.restless;
             }
             None if self.heard_at.elapsed() >= ABSENT_FOR => {
                 self.give_up("it has stopped replicating, or its agent has restarted");
@@ -170,7 +167,6 @@ impl Ops {
                     node: node.to_string(),
                     differs: replica.report.facts.difference().cloned(),
                     obstacle: None,
-                    restless: 0,
                 },
             };
             match self.client.admin().verify(service, &node).await {

@@ -114,6 +114,7 @@ codes! {
     }
     "data-differ" {
         DataDiffer = "data-differ",
+        DataUnknown = "data-unknown",
     }
     "instances-differ" {
         LoginsDiffer = "logins-differ",
@@ -248,6 +249,7 @@ impl Problem {
             Self::FailedOver { .. } => Code::FailoverUnreviewed,
             Self::WritesLost { .. } => Code::WritesLost,
             Self::DataDiffer { .. } => Code::DataDiffer,
+            Self::DataUnknown { .. } => Code::DataUnknown,
             Self::WouldLose { .. } => Code::MoveWouldLose,
             Self::ArchiveGap { .. } => Code::ArchiveGap,
             Self::DataReplaced { .. } | Self::DataSetAside { .. } => Code::DataReplaced,
@@ -375,7 +377,9 @@ impl Blocker {
             Self::Busy { .. } | Self::Overtaken | Self::NotCommitted { .. } => {
                 Code::PrimaryChanging
             }
-            Self::SwitchoverTimedOut { .. } | Self::WentAway { .. } => Code::SwitchoverCancelled,
+            Self::SwitchoverTimedOut { .. } | Self::NotCompared { .. } | Self::WentAway { .. } => {
+                Code::SwitchoverCancelled
+            }
         })
     }
 }

@@ -93,6 +93,7 @@ impl Problem {
         | Self::InstanceUnreachable { node, .. }
         | Self::ReplicaLags { node, .. }
         | Self::DataDiffer { node, .. }
+        | Self::DataUnknown { node }
         | Self::PledgesFail { node, .. }
         | Self::ProxyFails { node, .. }) = self
         else {

@@ -19,6 +19,11 @@ pub struct Sameness {
     #[n(2)] pub obstacle: Option<Note>,
     /// The latest comparison that an operator has ordered from this process of the agent.
     #[n(3)] pub verification: Option<Verification>,
+    /// What must be compared before a switchover to this replica. Its survey starts that, so this
+    /// is None only for a moment.
+    #[n(4)] pub awaited: Option<Note>,
+    /// Whether some definition or table has not been compared at all since the adoption.
+    #[n(5)] pub is_unknown: bool,
 }
 
 /// A comparison of all data at full speed.
@@ -30,6 +35,4 @@ pub struct Verification {
     #[n(0)] pub began: Timestamp,
     /// How much is done. It is 100 only at the end.
     #[n(1)] pub percent: u32,
-    /// How many values changed too often to be compared.
-    #[n(2)] pub restless: u32,
 }

@@ -160,10 +160,11 @@ impl TryFrom<wire::Sameness> for Sameness {
             differs: note("differs", sameness.differs)?,
             equal_at: sameness.equal_at.map(Timestamp),
             obstacle: note("obstacle", sameness.obstacle)?,
+            awaited: note("awaited", sameness.awaited)?,
+            is_unknown: sameness.is_unknown,
             verification: sameness.verification.map(|ordered| Verification {
                 began: Timestamp(ordered.began),
                 percent: ordered.percent,
-                restless: ordered.restless,
             }),
         })
     }
@@ -175,12 +176,13 @@ impl From<&Sameness> for wire::Sameness {
             differs: sameness.differs.clone().map(String::from),
             equal_at: sameness.equal_at.map(|at| at.0),
             obstacle: sameness.obstacle.clone().map(String::from),
+            awaited: sameness.awaited.clone().map(String::from),
+            is_unknown: sameness.is_unknown,
             verification: sameness
                 .verification
                 .map(|ordered| wire::sameness::Verification {
                     began: ordered.began.0,
                     percent: ordered.percent,
-                    restless: ordered.restless,
                 }),
         }
     }

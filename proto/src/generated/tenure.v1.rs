@@ -356,6 +356,12 @@ pub mod instance_facts {
         pub obstacle: ::core::option::Option<::prost::alloc::string::String>,
         #[prost(message, optional, tag = "4")]
         pub verification: ::core::option::Option<sameness::Verification>,
+        /// What must be compared before a switchover to this replica.
+        #[prost(string, optional, tag = "5")]
+        pub awaited: ::core::option::Option<::prost::alloc::string::String>,
+        /// Whether some definition or table has not been compared at all since the adoption.
+        #[prost(bool, tag = "6")]
+        pub is_unknown: bool,
     }
     /// Nested message and enum types in `Sameness`.
     pub mod sameness {
@@ -367,9 +373,6 @@ pub mod instance_facts {
             /// It is 100 only at the end.
             #[prost(uint32, tag = "2")]
             pub percent: u32,
-            /// How many values changed too often to be compared.
-            #[prost(uint32, tag = "3")]
-            pub restless: u32,
         }
     }
     #[derive(

@@ -181,10 +181,11 @@ fn compared() -> Command {
         differs: Some(note("the rows of app.t")),
         equal_at: Some(tenure_core::values::Timestamp(9)),
         obstacle: Some(note("it lags")),
+        awaited: Some(note("the definitions")),
+        is_unknown: true,
         verification: Some(tenure_core::records::Verification {
             began: tenure_core::values::Timestamp(8),
             percent: 50,
-            restless: 2,
         }),
     }));
     Command::ReportInstance {

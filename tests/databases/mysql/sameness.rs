@@ -6,7 +6,7 @@ use mysql_async::prelude::Queryable as _;
 use tenure_client::ReseedOptions;
 use tenure_client::ops::VerifyView;
 use tenure_core::failover::decision::ReplicaState;
-use tenure_core::health::Severity;
+use tenure_core::health::{Problem, Severity};
 use tenure_core::records::{Evidence, Mode};
 use testkit::mariadb::config::{OPERATOR, SERVICE};
 use testkit::mariadb::dialect::Dialect;
@@ -215,6 +215,9 @@ async fn after_a_migration_with_random_values_the_operator_chooses_whose_data_co
             &["ALTER TABLE shop.users ADD public_id CHAR(36) DEFAULT (UUID())"],
         )
         .await;
+    // No comparison in the background has seen the migration yet.
+    let (_, why) = deployment.switchover_refused(2).await;
+    assert!(why.contains("differ"), "{why}");
     deployment
         .named("on db-2 differs from the primary db-1 in the column public_id of shop.users")
         .await;
@@ -255,6 +258,35 @@ async fn after_a_migration_with_random_values_the_operator_chooses_whose_data_co
     deployment.whole().await;
     deployment.is_found_equal().await;
     assert_eq!(deployment.primary().await.0, 2);
+    deployment.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn the_health_is_not_ok_before_the_first_comparison() {
+    let mut deployment = Deployment::made_by_hand(Dialect::MariaDb).await;
+    deployment.tell(1, &["CREATE DATABASE shop"]).await;
+    deployment
+        .unlogged(1, "CREATE PROCEDURE checkout() DO 1")
+        .await;
+    deployment.handed_over().await;
+    deployment.choose_first().await;
+    let is_named = async || {
+        let mut findings = deployment
+            .client
+            .ops()
+            .status()
+            .await
+            .expect("a status")
+            .findings;
+        findings.retain(|finding| finding.subject.reason == (&deployment.service).into());
+        assert!(!findings.is_empty(), "all is well");
+        let mut problems = findings.iter().map(|finding| &finding.what.reason);
+        problems
+            .any(|problem| matches!(problem, Problem::DataDiffer { .. }))
+            .then_some(())
+    };
+    deployment.until("the difference", is_named).await;
     deployment.stop().await;
 }
 

@@ -205,6 +205,7 @@ impl Mysql {
             Effect::ListTables { primary, pause } => {
                 self.lister = tables::Lister::start(&connections.connector, &primary, pause);
             }
+            Effect::CompareForSwitchover => self.comparer.prepare_switchover(),
             Effect::Forget(Task::Saving) => self.saving.forget(),
             Effect::Forget(Task::Keeping) => self.keeping.forget(),
             Effect::Forget(Task::Copying) => self.copier.forget(),

@@ -115,6 +115,8 @@ pub(crate) enum Effect {
         primary: Endpoint,
         pause: Duration,
     },
+    /// Compare the definitions now, because a switchover asks for the position.
+    CompareForSwitchover,
     /// Stop this work, and forget its result.
     Forget(Task),
     Inform(&'static str),
@@ -297,6 +299,9 @@ impl Memory {
         }
         if let (Goal::Primary(goal), Aspect::Members) = (goal, aspect) {
             self.members = Some(goal.members.values().cloned().collect());
+        }
+        if let (Goal::Replica { .. }, Aspect::Position) = (goal, aspect) {
+            self.effects.push(Effect::CompareForSwitchover);
         }
         let (&Goal::Replica { epoch, .. }, Aspect::Role) = (goal, aspect) else {
             return;

@@ -155,6 +155,8 @@ pub enum Blocker {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         in_the_way: Option<Note>,
     },
+    /// The comparison of the candidate's data has not ended in time. `what` quotes its agent.
+    NotCompared { service: ServiceName, to: NodeName, what: Note },
     /// The primary or the candidate was lost during the switchover.
     WentAway { node: NodeName },
     /// This server does not lead.
@@ -234,7 +236,9 @@ impl Blocker {
             Self::PinnedUp { .. } => BlockerKind::Pinned,
             Self::NoQuorum => BlockerKind::NoQuorum,
             Self::Busy { .. } | Self::Overtaken => BlockerKind::Busy,
-            Self::SwitchoverTimedOut { .. } | Self::WentAway { .. } => BlockerKind::Aborted,
+            Self::SwitchoverTimedOut { .. } | Self::NotCompared { .. } | Self::WentAway { .. } => {
+                BlockerKind::Aborted
+            }
             Self::NotLeading => BlockerKind::NotLeading,
             Self::NotCommitted { .. } => BlockerKind::NotCommitted,
         }

@@ -159,6 +159,8 @@ pub enum Problem {
         primary: NodeName,
         what: Note,
     },
+    /// A replica's first comparison with its primary has not ended.
+    DataUnknown { node: NodeName },
     /// A replica does not count, because it must not take over.
     NotCounted { node: NodeName, why: PassedOver },
     /// A replica acknowledges writes that no failover could take from it.

@@ -48,6 +48,7 @@ impl ServiceState {
             .others()
             .filter_map(|node| lag_problem(view, &self.observed, node));
         let problems = differences(view)
+            .chain(uncompared(view))
             .chain(lagging)
             .chain(paths::problems(view));
         let problems = bounded(problems.chain(losses(view)));
@@ -256,6 +257,17 @@ fn differences(view: &View<'_>) -> impl Iterator<Item = Problem> {
             node: view.ctx.name_of(node),
             primary: view.ctx.name_of(view.primary_node()?),
         })
+    })
+}
+
+fn uncompared(view: &View<'_>) -> impl Iterator<Item = Problem> {
+    let is_unknown = |node: &NodeId| {
+        let sameness = view.facts(*node).and_then(|facts| facts.sameness.as_ref());
+        sameness.is_some_and(|found| found.is_unknown && found.differs.is_none())
+    };
+    let names = view.others().filter(is_unknown);
+    names.map(|node| Problem::DataUnknown {
+        node: view.ctx.name_of(node),
     })
 }
 

@@ -343,6 +343,9 @@ impl Blocker {
                     .as_ref()
                     .map_or_default(|sessions| format!(" It had waited in vain for {sessions}."))
             ),
+            Self::NotCompared { to, what, .. } => format!(
+                "The switchover was cancelled, because {to} has yet to compare {what} with the primary's."
+            ),
             Self::WentAway { node } => {
                 format!("The switchover was cancelled, because {node} failed during it.")
             }
@@ -492,6 +495,9 @@ fn advice(blocker: &Blocker) -> Option<String> {
         | Blocker::NotCommitted { .. } => {
             "Run `tenure status` to see who is primary now.".to_owned()
         }
+        Blocker::NotCompared { service, .. } => format!(
+            "No write was paused. Try again, or run `tenure service verify {service}` to see what holds the comparison up."
+        ),
         Blocker::SwitchoverTimedOut { step: SwitchoverStep::CheckLog, .. } => {
             "No write was paused. Check the servers and their disks with `tenure status`, and try again.".to_owned()
         }

@@ -294,6 +294,11 @@ impl Display for Finding {
                  as a last resort. To keep the primary's data, run `tenure service reseed {name} --from {primary} \
                  --only {node}`. To keep the replica's, run `tenure service reseed {name} --from {node}`."
             ),
+            Problem::DataUnknown { node } => write!(
+                f,
+                "{name} on {node} has not been compared with the primary yet, so it may have other data. If this \
+                 lasts, run `tenure service verify {name}`."
+            ),
             Problem::WouldLose { to, kind, what } => {
                 let to = to
                     .as_ref()

@@ -7,7 +7,7 @@ use crate::fixture::{DATA, OTHER_DATA};
 use tenure_core::failover::controller::{ControllerInput, ControllerOutput, OperatorRequest};
 use tenure_core::failover::decision::{Activity, Blocker, BlockerKind, SwitchoverStep};
 use tenure_core::failover::{DesiredRole, InstanceStatus, Presence, PrimaryState, Surveyed};
-use tenure_core::records::{Completeness, InstanceRole, NodeRef};
+use tenure_core::records::{Completeness, InstanceRole, NodeRef, Sameness};
 use tenure_core::state::Command;
 use tenure_core::values::{Epoch, Millis, NodeId, Note};
 
@@ -15,6 +15,8 @@ use tenure_core::values::{Epoch, Millis, NodeId, Note};
 struct Move {
     bench: Bench,
     sequence: u64,
+    /// What the candidate reports of its comparison.
+    sameness: Option<Sameness>,
 }
 
 impl Move {
@@ -32,6 +34,7 @@ impl Move {
         let mut of = Self {
             bench: Bench::new(),
             sequence: 0,
+            sameness: None,
         };
         of.bench.pass(20);
         of.from(PrimaryState::Primary(Epoch(1)), 90);
@@ -46,6 +49,11 @@ impl Move {
             },
         });
         of
+    }
+
+    fn checks_the_log(&self) -> bool {
+        let mut proposed = self.bench.proposed.iter();
+        proposed.any(|(_, command)| *command == Command::Batch(Vec::new()))
     }
 
     /// Lets time pass, 20 ms at each tick.
@@ -76,6 +84,7 @@ impl Move {
     fn to(&mut self, offset: u64, survey_id: Option<u64>) -> Option<u64> {
         self.sequence += 1;
         let mut status = following(offset);
+        status.report.facts.sameness = self.sameness.clone().map(Box::new);
         status.surveyed = survey_id.map(|survey_id| Surveyed {
             position: position(offset),
             ..answering(survey_id, 0).surveyed.expect("it answers")
@@ -107,6 +116,41 @@ fn following(offset: u64) -> InstanceStatus {
 const HOLDS: PrimaryState = PrimaryState::Primary(Epoch(1));
 const PAUSED: PrimaryState = PrimaryState::Quiesced(Epoch(1));
 const FENCED: PrimaryState = PrimaryState::Idle(Epoch(1));
+
+/// A switchover whose candidate has caught up, and has not ended its comparison.
+fn awaiting_a_comparison() -> Move {
+    let mut of = Move::asked_for();
+    of.sameness = Some(Sameness {
+        awaited: Some(Note::truncated("the definitions")),
+        ..Sameness::default()
+    });
+    let asked = of.to(90, None);
+    of.to(90, asked);
+    assert!(!of.checks_the_log());
+    of
+}
+
+#[test]
+fn writes_are_paused_only_once_the_candidate_is_compared() {
+    let mut of = awaiting_a_comparison();
+    of.sameness = Some(Sameness::default());
+    let asked = of.to(90, None);
+    of.to(90, asked);
+    of.bench.pass_log_check();
+    assert_eq!(of.from(HOLDS, 90), (true, true));
+}
+
+#[test]
+fn a_switchover_ends_without_a_pause_if_the_comparison_finds_a_difference() {
+    let mut of = awaiting_a_comparison();
+    of.sameness = Some(Sameness {
+        differs: Some(Note::truncated("the routine shop.checkout")),
+        ..Sameness::default()
+    });
+    let asked = of.to(90, None);
+    assert_eq!((of.to(90, asked), of.checks_the_log()), (None, false));
+    assert_eq!(of.from(HOLDS, 90), (true, false));
+}
 
 #[test]
 fn a_check_of_the_log_without_an_outcome_is_repeated() {

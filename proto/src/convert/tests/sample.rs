@@ -399,10 +399,11 @@ fn instance_facts() -> InstanceFacts {
             equal_at: Some(Timestamp(9)),
             differs: Some(note("the rows of app.t")),
             obstacle: Some(note("it lags")),
+            awaited: Some(note("the definitions")),
+            is_unknown: true,
             verification: Some(tenure_core::records::Verification {
                 began: Timestamp(8),
                 percent: 50,
-                restless: 2,
             }),
         })),
         in_the_way: Some(note("session 8")),

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +29,9 @@ const ROWS_REST: [Duration; 2] = [Duration::from_secs(15), Duration::from_secs(8
 const AGAIN_AFTER: Duration = Duration::from_secs(2);
 /// A read fails once or twice when its table is dropped or changed meanwhile.
 const FAILURES_MAX: u8 = 3;
+/// A switchover has the definitions compared anew only if that takes at most this long. It would
+/// otherwise run out of time again and again.
+const DEFINITIONS_WITHIN: Duration = Duration::from_secs(2);
 
 /// Something that is compared as a whole.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -51,6 +55,16 @@ impl Subject {
     }
 }
 
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Schemas => f.write_str("the definitions"),
+            Self::Definitions(schema) => write!(f, "the definitions in {schema}"),
+            Self::Rows(table) => write!(f, "the rows of {table}"),
+        }
+    }
+}
+
 /// How much reason there is to expect a difference. More goes first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum Doubt {
@@ -58,6 +72,18 @@ enum Doubt {
     None,
     OfServer,
     OfTable,
+    /// It may have changed, and nothing of it has been compared since.
+    Changed,
+    /// Nothing of it has been compared since the adoption.
+    Unknown,
+}
+
+impl Doubt {
+    /// Whether a switchover waits for the next step. For a table that is only the first chunk,
+    /// which shows what has hit all rows. The whole table could take hours.
+    fn is_urgent(self) -> bool {
+        self >= Self::Changed
+    }
 }
 
 /// The part of an [`Entry`] that outlasts the agent.
@@ -82,6 +108,8 @@ struct Entry {
     began: Option<Timestamp>,
     cursor: Option<Cursor>,
     work: Duration,
+    /// The work of the latest whole comparison.
+    took: Duration,
     /// Whether some value before the cursor has changed too often to be compared.
     has_gaps: bool,
     /// Whether another replica had the primary's data where the difference is.
@@ -115,6 +143,8 @@ pub(super) struct Job {
     pub(super) cursor: Option<Cursor>,
     /// Whether an operator waits for it.
     pub(super) is_ordered: bool,
+    /// Whether a switchover would wait for it.
+    pub(super) is_urgent: bool,
     /// When the subject was last found equal.
     pub(super) equal_at: Option<Timestamp>,
     attempt: u64,
@@ -196,7 +226,7 @@ impl Entry {
             ),
             false => (work * DEFINITIONS_FACTOR, DEFINITIONS_REST),
         };
-        self.due = Some(now + rest.clamp(least, most));
+        (self.due, self.took) = (Some(now + rest.clamp(least, most)), work);
         (self.record.doubt, self.is_ordered) = (Doubt::None, false);
     }
 }
@@ -213,7 +243,11 @@ impl Ledger {
             )
         };
         let mut entries = BTreeMap::from_iter(saved.records.into_iter().map(entry));
-        entries.entry(Subject::Schemas).or_default();
+        entries.entry(Subject::Schemas).or_insert_with(|| {
+            let mut first = Entry::default();
+            first.doubt(Doubt::Unknown);
+            first
+        });
         Self {
             entries,
             run: saved.run,
@@ -255,6 +289,16 @@ impl Ledger {
         self.doubt(|_, _| false);
     }
 
+    /// Lets the definitions be compared at once, and then each table whose definition has changed.
+    pub(super) fn doubt_definitions(&mut self) {
+        let all = self.entries.iter_mut();
+        let all = Vec::from_iter(all.filter(|(subject, _)| !subject.is_rows()));
+        if all.iter().map(|(_, entry)| entry.took).sum::<Duration>() <= DEFINITIONS_WITHIN {
+            all.into_iter()
+                .for_each(|(_, entry)| entry.doubt(Doubt::Changed));
+        }
+    }
+
     pub(super) fn note_replication_error(&mut self, error: &str) {
         self.doubt(|table, _| error.contains(&table.name));
     }
@@ -268,8 +312,15 @@ impl Ledger {
 
     /// Forgets all results, because the data have been replaced, or are the reference now.
     pub(super) fn forget(&mut self) {
-        *self = Self::new(Saved::default());
-        self.has_news = true;
+        *self = Self {
+            entries: [(Subject::Schemas, Entry::default())].into(),
+            has_news: true,
+            ..Self::default()
+        };
+    }
+
+    pub(super) fn is_forgotten(&self) -> bool {
+        self.is_empty() && !self.is_unknown()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -320,6 +371,7 @@ impl Ledger {
         let first = due.min_by_key(|(subject, entry)| {
             let urgency = Reverse((entry.is_ordered, entry.record.doubt));
             (
+                !entry.record.doubt.is_urgent(),
                 subject.is_rows() == was_rows,
                 urgency,
                 entry.cursor.is_none(),
@@ -334,21 +386,36 @@ impl Ledger {
             subject: subject.clone(),
             cursor: entry.cursor.clone(),
             is_ordered: entry.is_ordered,
+            is_urgent: entry.record.doubt.is_urgent(),
             equal_at: entry.record.equal_at,
             attempt: entry.attempt,
         })
     }
 
+    /// Whether the next step is taken without a pause.
+    pub(super) fn is_hurried(&self, now: Instant) -> bool {
+        self.entries.values().any(|entry| {
+            let is_due = entry.due.is_none_or(|due| due <= now);
+            entry.is_ordered || (is_due && entry.record.doubt.is_urgent())
+        })
+    }
+
     pub(super) fn discover(&mut self, job: &Job, discovery: Discovery) {
+        let around = self.entries.get(&job.subject).map(|entry| &entry.record);
         // What is new did not exist when this subject was last found equal.
-        let equal_at = self
-            .entries
-            .get(&job.subject)
-            .and_then(|entry| entry.record.equal_at);
+        let equal_at = around.and_then(|record| record.equal_at);
+        // A former primary finds all its tables anew, and a switchover must not wait for each.
+        let doubt = match around.map(|record| record.doubt) {
+            Some(Doubt::Unknown) => Doubt::Unknown,
+            Some(Doubt::Changed) if equal_at.is_some() || job.subject == Subject::Schemas => {
+                Doubt::Changed
+            }
+            Some(_) | None => Doubt::OfServer,
+        };
         let new = |definition: String| Entry {
             record: Record {
                 definition,
-                doubt: Doubt::OfServer,
+                doubt,
                 equal_at,
                 ..Record::default()
             },
@@ -387,7 +454,7 @@ impl Ledger {
                     entry.record.lacks_rollback = !defined.rolls_back;
                     if entry.record.definition != defined.digest {
                         entry.record.definition = defined.digest;
-                        entry.doubt(Doubt::OfTable);
+                        entry.doubt(Doubt::Changed);
                         self.has_news = true;
                     }
                 }
@@ -425,6 +492,9 @@ impl Ledger {
             } => {
                 (entry.cursor, rows_done, restless_values) = (Some(cursor), rows, restless);
                 entry.has_gaps |= restless > 0;
+                if rows > 0 {
+                    entry.record.doubt = entry.record.doubt.min(Doubt::OfTable);
+                }
             }
             // The next comparison begins at the difference, so that a repair shows soon.
             Found::Differs {
@@ -450,6 +520,8 @@ impl Ledger {
             }
         }
         self.has_news |= entry.record.difference != known;
+        // A restarted agent would otherwise warn of a first comparison that has ended.
+        self.has_news |= job.is_urgent && !entry.record.doubt.is_urgent();
         let has_failed = entry.failures > 0;
         if let Subject::Rows(table) = &job.subject {
             self.count(
@@ -507,6 +579,18 @@ impl Ledger {
             .or(failure.filter(|_| self.differences().is_none()))
     }
 
+    /// Something for which a switchover must wait.
+    pub(super) fn awaited(&self) -> Option<String> {
+        let mut all = self.entries.iter();
+        let (subject, _) = all.find(|(_, entry)| entry.record.doubt.is_urgent())?;
+        Some(subject.to_string())
+    }
+
+    pub(super) fn is_unknown(&self) -> bool {
+        let mut all = self.entries.values();
+        all.any(|entry| entry.record.doubt == Doubt::Unknown)
+    }
+
     pub(super) fn sameness(&self) -> Sameness {
         let differs = self.differences();
         let equal_at = self
@@ -531,7 +615,6 @@ impl Ledger {
                     true => u32::try_from(percent).unwrap_or(99),
                     false => 100,
                 },
-                restless: order.restless,
             }
         });
         Sameness {
@@ -539,126 +622,10 @@ impl Ledger {
             differs: differs.as_deref().map(Note::truncated),
             obstacle: obstacle.as_deref().map(Note::truncated),
             verification,
+            ..Sameness::default()
         }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const EQUAL: Found = Found::Equal { restless: 0 };
-
-    /// Takes every step that is due. The tables `a` and `b` are defined as `digests` says, and
-    /// `of_b` is the result for the rows of `b`. Returns the tables in the order of their steps.
-    fn run(ledger: &mut Ledger, at: u64, digests: [&str; 2], of_b: impl Fn() -> Found) -> String {
-        let (now, mut order) = (Instant::now() + Duration::from_secs(at), String::new());
-        while let Ok(job) = ledger.next(now, Timestamp(at)) {
-            let defined = |(name, digest): (&str, &str)| {
-                let digest = digest.to_owned();
-                (
-                    name.to_owned(),
-                    Defined {
-                        digest,
-                        rolls_back: true,
-                    },
-                )
-            };
-            let tables = ["a", "b"].into_iter().zip(digests).map(defined).collect();
-            let mut found = EQUAL;
-            match &job.subject {
-                Subject::Schemas => ledger.discover(
-                    &job,
-                    Discovery::Schemas(["app".to_owned()].into(), BTreeMap::new()),
-                ),
-                Subject::Definitions(schema) => {
-                    ledger.discover(&job, Discovery::Tables(schema.clone(), tables))
-                }
-                Subject::Rows(table) => {
-                    order += &table.name;
-                    found = if table.name == "b" { of_b() } else { EQUAL };
-                }
-            }
-            ledger.note(&job, found, Duration::ZERO, now);
-        }
-        order
-    }
-
-    fn compared() -> Ledger {
-        let mut ledger = Ledger::new(Saved::default());
-        assert_eq!(ledger.sameness().equal_at, None);
-        assert_eq!(run(&mut ledger, 0, ["1", "1"], || EQUAL), "ab");
-        assert_eq!(ledger.sameness().equal_at, Some(Timestamp(0)));
-        ledger
-    }
-
-    fn restarted(ledger: &mut Ledger) -> Ledger {
-        let json = serde_json::to_string(&ledger.saved()).unwrap();
-        Ledger::new(serde_json::from_str(&json).unwrap())
-    }
-
-    fn differs(is_outvoted: bool) -> Found {
-        let what = "the rows of app.b".to_owned();
-        Found::Differs {
-            what,
-            cursor: None,
-            is_outvoted,
-        }
-    }
-
-    #[test]
-    fn a_table_whose_definition_has_changed_does_not_wait_for_its_turn() {
-        let mut ledger = compared();
-        assert_eq!(run(&mut ledger, 6, ["1", "1"], || EQUAL), "");
-        assert_eq!(run(&mut ledger, 12, ["1", "2"], || EQUAL), "b");
-    }
-
-    #[test]
-    fn a_doubt_and_a_difference_survive_a_restart() {
-        let mut ledger = compared();
-        ledger.note_replication_error("no such row in b");
-        let mut ledger = restarted(&mut ledger);
-        assert_eq!(run(&mut ledger, 1, ["1", "1"], || differs(true)), "ba");
-        assert!(ledger.outvoted().is_some());
-        let mut ledger = restarted(&mut ledger);
-        assert_eq!(
-            (ledger.sameness().differs.is_some(), ledger.outvoted()),
-            (true, None)
-        );
-        run(&mut ledger, 2, ["1", "1"], || EQUAL);
-        assert_eq!(ledger.sameness().differs, None);
-    }
-
-    #[test]
-    fn a_value_that_changes_too_often_is_not_taken_for_equal() {
-        let mut ledger = compared();
-        run(&mut ledger, 20, ["1", "1"], || differs(false));
-        ledger.verify(Timestamp(21));
-        run(&mut ledger, 21, ["1", "1"], || Found::Equal { restless: 1 });
-        let found = ledger.sameness();
-        assert!(
-            found.differs.is_some() && found.obstacle.is_some(),
-            "{found:?}"
-        );
-
-        let mut ledger = compared();
-        run(&mut ledger, 20, ["1", "1"], || Found::Equal { restless: 1 });
-        assert_eq!(ledger.sameness().equal_at, Some(Timestamp(0)));
-    }
-
-    #[test]
-    fn a_table_that_cannot_be_read_ends_a_verification_with_its_name() {
-        let mut ledger = compared();
-        ledger.verify(Timestamp(1));
-        for at in [1, 4, 7] {
-            assert!(ledger.is_verifying() && ledger.warning().is_none());
-            run(&mut ledger, at, ["1", "1"], || {
-                Found::Failed("app.b is corrupt".to_owned())
-            });
-        }
-        let found = ledger.sameness();
-        assert_eq!(found.verification.map(|ordered| ordered.percent), Some(100));
-        assert_eq!(found.obstacle, Some(Note::truncated("app.b is corrupt")));
-        assert_eq!(found.equal_at, Some(Timestamp(0)));
-    }
-}
+mod tests;

@@ -18,7 +18,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use parking_lot::Mutex;
 use tenure_agent::driver::{Fellows, InstanceAt, StateFile};
 use tenure_client::store::{Observation, StoreError, warn};
-use tenure_core::values::{Endpoint, Timestamp};
+use tenure_core::records::Sameness;
+use tenure_core::values::{Endpoint, Note, Timestamp};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -28,7 +29,7 @@ use crate::facts::status::Replica;
 use crate::facts::{Facts, Role};
 use crate::inspect;
 use crate::settings::Settings;
-use ledger::{Ledger, Saved};
+use ledger::{Ledger, Saved, Subject};
 use task::Task;
 
 /// How often the file gets the times of the latest comparisons.
@@ -37,6 +38,8 @@ const SAVE_EVERY: Duration = Duration::from_secs(300);
 const BEGINS_AFTER: Duration = Duration::from_secs(1);
 /// How long an operator waits for a replica that does not replicate.
 const UNLINKED_FOR: Duration = Duration::from_secs(10);
+/// Surveys that are closer together than this belong to one switchover.
+const SURVEYS_APART: Duration = Duration::from_secs(2);
 const UNLINKED: &str = "it does not replicate from the primary, or is a delayed replica";
 
 /// What the task and the driver both use.
@@ -60,6 +63,8 @@ pub(crate) struct Comparer {
     reference: Option<Endpoint>,
     /// At most one [`Task`].
     task: JoinSet<()>,
+    /// When a switchover last asked for the position.
+    surveyed_at: Option<Instant>,
     apply_error: String,
     is_replica: bool,
 }
@@ -96,6 +101,7 @@ impl Comparer {
             reference: None,
             since: Instant::now(),
             task: JoinSet::new(),
+            surveyed_at: None,
             apply_error: String::new(),
             is_replica: true,
         }
@@ -108,6 +114,19 @@ impl Comparer {
 
     pub(crate) fn maintained(&self) {
         self.change(Ledger::doubt_all);
+    }
+
+    /// A migration may have made the replica differ a moment ago.
+    pub(crate) fn prepare_switchover(&mut self) {
+        if !self.is_surveyed() {
+            self.change(Ledger::doubt_definitions);
+        }
+        self.surveyed_at = Some(Instant::now());
+    }
+
+    fn is_surveyed(&self) -> bool {
+        self.surveyed_at
+            .is_some_and(|at| at.elapsed() < SURVEYS_APART)
     }
 
     /// Forgets all results, because the data are no longer those that were compared.
@@ -150,7 +169,15 @@ impl Comparer {
             self.saved_at = Instant::now();
         }
         if has_begun && self.is_replica {
-            seen.facts.sameness = Some(Box::new(ledger.sameness()));
+            let can_compare = self.primary.is_some() && ledger.refused.is_none();
+            // The answer to a survey may reach the leader before the next observation does.
+            let unasked = (!self.is_surveyed()).then(|| Subject::Schemas.to_string());
+            let awaited = ledger.awaited().or(unasked).filter(|_| can_compare);
+            seen.facts.sameness = Some(Box::new(Sameness {
+                awaited: awaited.as_deref().map(Note::truncated),
+                is_unknown: can_compare && ledger.is_unknown(),
+                ..ledger.sameness()
+            }));
             warn(seen, ledger.warning().filter(|_| self.primary.is_some()));
         }
     }
@@ -158,7 +185,7 @@ impl Comparer {
     fn observe(&mut self, facts: &Facts) {
         self.is_replica = facts.notes.role == Some(Role::Replica);
         // A fence leaves a former primary its role for a while, but it has no results then.
-        if facts.notes.primary_role().is_some() && !self.shared.ledger.lock().is_empty() {
+        if facts.notes.primary_role().is_some() && !self.shared.ledger.lock().is_forgotten() {
             self.forget();
         }
         self.shared
@@ -183,8 +210,10 @@ impl Comparer {
         }
         if self.primary != primary {
             (self.primary, self.since, self.task) = (primary, Instant::now(), JoinSet::new());
+            self.surveyed_at = None;
         }
-        let is_due = self.task.is_empty() && self.since.elapsed() >= BEGINS_AFTER;
+        let may_begin = self.since.elapsed() >= BEGINS_AFTER || self.is_surveyed();
+        let is_due = self.task.is_empty() && may_begin;
         if let Some(primary) = self.primary.as_ref().filter(|_| is_due) {
             let task = Task {
                 shared: self.shared.clone(),

@@ -35,11 +35,11 @@ pub(super) enum Halt {
     /// It will pass. The connections must not be used again.
     #[error("{0}")]
     Postponed(String),
+    /// No step can work before an operator has changed the agent's account.
     #[error(
-        "the data are not compared with the primary's, because the agent's account lacks {} on {}. Run `tenure adopt` \
-         again on each machine", sql::COMPARES.privileges, .0
+        "the data are not compared with the primary's, because {0}. Run `tenure adopt` again on each machine"
     )]
-    NoRights(tenure_core::values::Endpoint),
+    Refused(String),
 }
 
 /// One server.
@@ -103,8 +103,17 @@ fn halt(connector: &Connector, error: &ConnectionError) -> Halt {
 impl Side {
     pub(super) async fn open(connector: Connector) -> Result<Self, Halt> {
         let opened = connector.open().await;
-        let connection =
-            opened.map_err(|why| Halt::Postponed(format!("{}: {why}", connector.endpoint)))?;
+        let connection = opened.map_err(|why| match why {
+            ConnectionError::Denied(_) => {
+                Halt::Refused(format!("{} refuses the agent ({why})", connector.endpoint))
+            }
+            ConnectionError::Refused
+            | ConnectionError::Unreachable(_)
+            | ConnectionError::Timeout(_)
+            | ConnectionError::Server { .. } => {
+                Halt::Postponed(format!("{}: {why}", connector.endpoint))
+            }
+        })?;
         let mut side = Self {
             connector,
             connection,
@@ -114,7 +123,10 @@ impl Side {
         let said = side.ask(&sql::compare::begin(), ANSWER_WITHIN).await?;
         if !said.is_on("allowed") {
             side.connection.close().await;
-            return Err(Halt::NoRights(side.connector.endpoint));
+            let (lacked, server) = (sql::COMPARES.privileges, side.connector.endpoint);
+            return Err(Halt::Refused(format!(
+                "the agent's account lacks {lacked} on {server}"
+            )));
         }
         side.series = said
             .text("version")
@@ -206,15 +218,15 @@ impl Pair {
         self.primary.series == self.replica.series
     }
 
-    /// How long the busier of the two has read since the latest call.
+    /// How long both together have read since the latest call.
     pub(super) fn take_work(&mut self) -> Duration {
-        std::mem::take(&mut self.primary.work).max(std::mem::take(&mut self.replica.work))
+        std::mem::take(&mut self.primary.work) + std::mem::take(&mut self.replica.work)
     }
 
     /// Whether both give the same answer now. A no may be due to a write that is under way.
     pub(super) async fn agree(&mut self, query: &Query) -> Result<bool, Halt> {
         match tokio::join!(self.primary.cells(query), self.replica.cells(query)) {
-            (Err(why), _) | (_, Err(why @ (Halt::Postponed(_) | Halt::NoRights(_)))) => Err(why),
+            (Err(why), _) | (_, Err(why @ (Halt::Postponed(_) | Halt::Refused(_)))) => Err(why),
             // The replica may not have applied a change of the table yet.
             (Ok(theirs), own) => Ok(own.is_ok_and(|own| own == theirs)),
         }

@@ -7,6 +7,8 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 /// result is comparable only within this process.
 pub(super) fn add_digest(earlier: Option<&String>, cell: &str, others: &str, text: &str) -> String {
     let mut essence = essence(text);
+    // MySQL keeps the semicolon that has ended the statement, if the client has sent it along.
+    essence.truncate(essence.trim_end_matches(';').len());
     // A reload puts each join of a view into parentheses.
     if cell.starts_with("view ") {
         essence.retain(|letter| !"()".contains(letter));
@@ -69,6 +71,7 @@ mod tests {
             digest("BEGIN\r\n -- it's é\r\n SELECT /* x */ 'a # b', 1--1; # y\nEND"),
             plain
         );
+        assert_eq!(digest("BEGIN SELECT 'a # b', 1--1; END;"), plain);
         for other in [
             "BEGIN SELECT 'a # c', 1--1; END",
             "BEGIN SELECT 'a #b', 1--1; END",

@@ -20,7 +20,7 @@ use crate::settings::Settings;
 use crate::sql::Query;
 use crate::sql::compare::{self as sql, Rows};
 
-/// The servers read for one part in this many of the time.
+/// The two servers together read for one part in this many of the time.
 const SHARE: u32 = 40;
 /// After a rest, they may read this long without a pause.
 const BURST: Duration = Duration::from_millis(400);
@@ -62,7 +62,7 @@ impl Task {
             };
             let found = self.step(&job, &mut pair).await;
             let work = pair.as_mut().map_or_default(Pair::take_work);
-            let is_broken = matches!(found, Err(Halt::Postponed(_) | Halt::NoRights(_)));
+            let is_broken = matches!(found, Err(Halt::Postponed(_) | Halt::Refused(_)));
             self.note(&job, found, work);
             if let Some(pair) = pair.take_if(|_| is_broken) {
                 pair.close().await;
@@ -70,7 +70,7 @@ impl Task {
             let now = Instant::now();
             let (credit, debt) = (
                 BURST * SHARE,
-                if job.is_ordered {
+                if job.is_ordered || job.is_urgent {
                     Duration::ZERO
                 } else {
                     work * SHARE
@@ -80,7 +80,7 @@ impl Task {
             let pause = (free_at - now).saturating_sub(credit);
             if is_broken {
                 sleep(AGAIN_AFTER).await;
-            } else if !self.shared.ledger.lock().is_verifying() {
+            } else if !self.shared.ledger.lock().is_hurried(now) {
                 let _order_ends_it = timeout(pause, self.shared.news.notified()).await;
             }
         }
@@ -97,7 +97,7 @@ impl Task {
             (Err(Halt::Failed(why)), Subject::Schemas | Subject::Definitions(_)) => {
                 Found::Failed(format!("the definitions cannot be compared ({why})"))
             }
-            (Err(why @ Halt::NoRights(_)), _) => {
+            (Err(why @ Halt::Refused(_)), _) => {
                 ledger.refused = Some(why.to_string());
                 return ledger.give_up(&why.to_string());
             }

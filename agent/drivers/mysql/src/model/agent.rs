@@ -105,6 +105,7 @@ impl shell::Tasks for Driver {
                 // The world watches the process and sends the test writes, and logs are kept at
                 // once.
                 Effect::UseNewProcess
+                | Effect::CompareForSwitchover
                 | Effect::Forget(Task::Comparing)
                 | Effect::WatchProcess
                 | Effect::HoldProcess

@@ -376,7 +376,7 @@ impl Rows<'_> {
     }
 }
 
-/// The text of a `FLOAT` has only six digits, and replication turns -0 into 0. The sum mends both.
+/// The text of a `FLOAT` has only six digits, and replication turns -0 into 0. The sum fixes both.
 fn value_of(column: &Column) -> String {
     match column.is_float {
         true => format!("{} + 0e0", identifier(&column.name)),

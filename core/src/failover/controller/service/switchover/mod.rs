@@ -1,7 +1,8 @@
 //! Switchover: a planned change of primary, in which the old primary cooperates.
 //!
-//! 1. The leader waits until the candidate has nearly caught up, and commits an empty entry to see
-//!    that the log works. Only then does it have the primary pause its writes.
+//! 1. The leader waits until the candidate has nearly caught up, and has compared its data if its
+//!    driver does that. It commits an empty entry to see that the log works. Only then does it have
+//!    the primary pause its writes.
 //! 2. The leader polls the candidate's position until it has reached the primary's.
 //! 3. The leader fences the primary, whose replicas stay attached. In Redis this fence is an
 //!    indefinite pause, so that writers see no error.
@@ -24,14 +25,16 @@ use super::{
     candidates::{self, Initiator},
     change::{Change, OpenRequest, Promotion},
     failover::Failover,
-    left_behind,
+    left_behind, replicas,
 };
 use crate::failover::controller::TICK;
 use crate::failover::controller::effects::{Effects, Proposal};
 use crate::failover::controller::times::{APPROACH_WITHIN, SURVEY_AGAIN_AFTER};
 use crate::failover::decision::{Blocker, SwitchoverStep};
 use crate::failover::{InstanceStatus, Presence, PrimaryState};
-use crate::records::{Cause, Completeness, Considered, Discard, Evidence, FenceProof, Phase};
+use crate::records::{
+    Cause, Completeness, Considered, Discard, Evidence, FenceProof, PassedOver, Phase,
+};
 use crate::state::{Command, Outcome};
 use crate::values::{Member, Millis, Moment, NodeId, Note, Position};
 
@@ -49,6 +52,8 @@ pub(crate) struct Switchover {
     log_asked_at: Option<Moment>,
     /// What the operator has agreed to lose. None if the switchover goes ahead in any case.
     discard: Option<Discard>,
+    /// What the candidate has yet to compare, if only that keeps the approach from its end.
+    uncompared: Option<Note>,
 }
 
 /// What must reach the candidate.
@@ -163,6 +168,7 @@ impl Switchover {
             until: view.now.after(budget),
             log_asked_at: None,
             discard: None,
+            uncompared: None,
         })
     }
 
@@ -278,7 +284,15 @@ impl Switchover {
         }
         let (from, to) = (self.change.primary.node, self.to.node);
         let name = |node| view.ctx.name_of(node);
+        if !self.has_fence_begun() && replicas::difference(view, to).is_some() {
+            let (node, why) = (name(to), PassedOver::Differs);
+            return Err(Blocker::Unfit { node, why });
+        }
         if view.now >= self.until {
+            if let Some(what) = self.uncompared.clone() {
+                let (service, to) = (view.name.clone(), name(to));
+                return Err(Blocker::NotCompared { service, to, what });
+            }
             return Err(Blocker::SwitchoverTimedOut {
                 from: name(from),
                 to: name(to),
@@ -309,12 +323,23 @@ impl Switchover {
     fn end_approach_if_near(&mut self, view: &View<'_>, effects: &mut Effects) {
         let (now, pause) = (view.now, view.switchover_budget());
         let primary = view.status(self.change.primary.node);
-        if now.since(self.since) <= Millis(pause.0 / 2) {
+        let is_near = now.since(self.since) <= Millis(pause.0 / 2);
+        self.uncompared = self.awaited_comparison(view).filter(|_| is_near);
+        if is_near && self.uncompared.is_none() {
             self.step = Step::CheckLog(LogCheck::Due);
             (self.since, self.until) = (now, now.after(pause));
-        } else if let Some(at) = primary.and_then(goal_of) {
+        } else if (!is_near || now.since(self.since) >= SURVEY_AGAIN_AFTER)
+            && let Some(at) = primary.and_then(goal_of)
+        {
             (self.step, self.since) = (Step::Approach(Goal::new(at, now, effects)), now);
         }
+    }
+
+    /// A primary that is about to stop cannot wait. A failover would go to the same replica.
+    fn awaited_comparison(&self, view: &View<'_>) -> Option<Note> {
+        let sameness = view.facts(self.to.node)?.sameness.as_ref()?;
+        let can_wait = !view.is_leaving(self.change.primary.node);
+        sameness.awaited.clone().filter(|_| can_wait)
     }
 
     fn check_log(&mut self, view: &View<'_>, check: LogCheck, effects: &mut Effects) {
