@@ -29,9 +29,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(fs::write(out, format!("&[{table}]"))?)
 }
 
-/// The rest of the book is not served, so a link to it becomes its text and its path.
+/// The rest of the book is not served, so a link to it becomes its text and a footnote with its
+/// path.
 fn render(markdown: &str) -> String {
-    let mut outside = None;
+    let mut cited = Vec::new();
+    let mut footnote = None;
     let parser = Parser::new_ext(markdown, Options::ENABLE_TABLES);
     let events = parser.into_offset_iter().filter_map(|(mut event, range)| {
         if let Event::Start(Tag::Heading { id, .. }) = &mut event {
@@ -40,19 +42,43 @@ fn render(markdown: &str) -> String {
         if let Event::Start(Tag::Link { dest_url, .. }) = &event
             && let Some(path) = dest_url.strip_prefix("../")
         {
-            outside = path.split('#').next().map(|page| format!(" (docs/{page})"));
+            footnote = Some(cite(&mut cited, path));
             return None;
         }
         let is_end = event == Event::End(TagEnd::Link);
         Some(
-            outside
+            footnote
                 .take_if(|_| is_end)
-                .map_or(event, |path| Event::Text(path.into())),
+                .map_or(event, |mark| Event::InlineHtml(mark.into())),
         )
     });
     let mut page = String::new();
     html::push_html(&mut page, events);
-    page
+    page + &footnotes(&cited)
+}
+
+/// Adds a path to those that a page cites, and returns the mark of its footnote.
+fn cite(cited: &mut Vec<String>, path: &str) -> String {
+    let known = cited.iter().position(|known| known == path);
+    let number = 1 + known.unwrap_or(cited.len());
+    if known.is_none() {
+        cited.push(path.to_owned());
+    }
+    format!("<sup><a href=\"#manual-{number}\">[{number}]</a></sup>")
+}
+
+fn footnotes(cited: &[String]) -> String {
+    if cited.is_empty() {
+        return String::new();
+    }
+    let item = |(number, path): (usize, &String)| {
+        format!("<li id=\"manual-{number}\"><code>{path}</code></li>")
+    };
+    let items = String::from_iter((1..).zip(cited).map(item));
+    format!(
+        "<h2>In the manual</h2><p>The package installs these pages in \
+         <code>/usr/share/doc/tenure/docs</code>.</p><ol>{items}</ol>"
+    )
 }
 
 /// The name by which the pages link to a heading, as GitHub and mdBook derive it.

@@ -1,7 +1,7 @@
 //! The files of the web UI. They are part of the program, and need no build step.
 
 use axum::{
-    http::header::CONTENT_TYPE,
+    http::{StatusCode, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
 };
 use tenure_core::health::RunbookCode;
@@ -36,6 +36,10 @@ const FILES: &[(&str, &str)] = embedded![
 /// The HTML of each page of the runbook, by its name. `build.rs` makes it.
 const RUNBOOK: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/runbook.rs"));
 
+/// What a mistyped address within the runbook shows.
+const NO_SUCH_PAGE: &str =
+    "<h1>There is no such page</h1><p><a href=\"/runbook/README\">See all codes.</a></p>";
+
 /// The page at `/runbook/CODE` or `/runbook/PAGE`, or the style sheet of these pages. They hold
 /// nothing about the cluster, so a link from a pager works without a login.
 pub(super) fn runbook(path: &str) -> Option<Response> {
@@ -44,15 +48,22 @@ pub(super) fn runbook(path: &str) -> Option<Response> {
         return find("/page/style.css");
     }
     // The pages link to each other by the names of their files.
-    let name = name.trim_end_matches(".md");
+    let name = match name.trim_end_matches(".md") {
+        "" => "README",
+        name => name,
+    };
     let code = RunbookCode::ALL.iter().find(|code| code.as_str() == name);
     let wanted = code.map_or(name, |code| code.page());
-    let (_, body) = RUNBOOK.iter().find(|(page, _)| *page == wanted)?;
+    // Anybody can make up an unknown name, so it must not get into the HTML.
+    let (status, name, body) = match RUNBOOK.iter().find(|(page, _)| *page == wanted) {
+        Some((_, body)) => (StatusCode::OK, name, *body),
+        None => (StatusCode::NOT_FOUND, "No such page", NO_SUCH_PAGE),
+    };
     let page = format!(
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width\">\
-         <title>{name} · Tenure</title><link rel=\"stylesheet\" href=\"style.css\"><main class=\"runbook\">{body}</main>"
+         <title>{name} · Tenure</title><link rel=\"stylesheet\" href=\"/runbook/style.css\"><main class=\"runbook\">{body}</main>"
     );
-    Some(([(CONTENT_TYPE, "text/html; charset=utf-8")], page).into_response())
+    Some((status, [(CONTENT_TYPE, "text/html; charset=utf-8")], page).into_response())
 }
 
 /// The first part of each view's path.
@@ -68,10 +79,16 @@ pub(super) fn is_view(path: &str) -> bool {
 }
 
 /// The file at a path. The path of every view returns `index.html`.
+///
+/// So does a mistyped address, with the status 404. A browser sends no access key when it opens an
+/// address, so the guard of `tenure ui` would blame the key.
 pub(super) fn find(path: &str) -> Option<Response> {
-    let name = match is_view(path) {
-        true => "index.html",
-        false => path.strip_prefix("/page/")?,
+    let (status, name) = match path.split('/').nth(1)? {
+        "page" => (StatusCode::OK, path.strip_prefix("/page/")?),
+        "v1" => return None,
+        "runbook" if path != "/runbook" => return None,
+        _ if is_view(path) => (StatusCode::OK, "index.html"),
+        _ => (StatusCode::NOT_FOUND, "index.html"),
     };
     let (_, text) = FILES.iter().find(|(known, _)| *known == name)?;
     let kind = match name.rsplit('.').next()? {
@@ -80,7 +97,7 @@ pub(super) fn find(path: &str) -> Option<Response> {
         "svg" => "image/svg+xml",
         _ => "text/javascript; charset=utf-8",
     };
-    Some(([(CONTENT_TYPE, kind)], *text).into_response())
+    Some((status, [(CONTENT_TYPE, kind)], *text).into_response())
 }
 
 #[cfg(test)]
@@ -90,9 +107,23 @@ mod tests {
     #[test]
     fn every_code_leads_to_a_page() {
         for code in RunbookCode::ALL {
-            assert!(runbook(&format!("/runbook/{code}")).is_some(), "{code}");
+            let page = runbook(&format!("/runbook/{code}")).unwrap();
+            assert_eq!(page.status(), StatusCode::OK, "{code}");
         }
-        assert!(runbook("/runbook/no-such-code").is_none());
+    }
+
+    #[test]
+    fn a_mistyped_address_gets_a_page_unless_it_is_one_of_the_api() {
+        let status = |path| Some(find(path).or_else(|| runbook(path))?.status().as_u16());
+        for path in ["/node/db-1", "/runbook", "/runbook/no-such-code"] {
+            assert_eq!(status(path), Some(404), "{path}");
+        }
+        for path in ["/", "/nodes/db-1", "/runbook/", "/runbook/style.css"] {
+            assert_eq!(status(path), Some(200), "{path}");
+        }
+        for path in ["/v1", "/v1/nothing", "/page/live"] {
+            assert_eq!(status(path), None, "{path}");
+        }
     }
 
     /// Without the id of its heading, a link to a section would lead to the top of the page.

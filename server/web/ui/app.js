@@ -15,6 +15,8 @@ import { Service } from './views/service.js';
 const VIEWS = { '': Now, service: Service, change: Change, nodes: Nodes, servers: Servers, copies: Copies, history: History };
 const TABS = { '': 'Now', nodes: 'Nodes', servers: 'Servers', copies: 'Copies', history: 'History' };
 
+const NoSuchPage = () => html`<${Head} title="There is no such page"><a href="/">Go to the first page.</a><//>`;
+
 function CutOff() {
   const others = all('server').filter((it) => deployment.caller.is_server && deployment.error && it.status === 'admitted' && it.api !== location.host);
   const link = ({ id, api }) => html` <a href="//${api}${location.pathname}${location.search}">Try server ${id}.</a>`;
@@ -29,22 +31,23 @@ function CutOff() {
 
 function App() {
   const [, view, name, epoch] = location.pathname.split('/');
+  const View = Object.hasOwn(VIEWS, view) ? VIEWS[view] : NoSuchPage;
   const isOld = deployment.loaded && isStale();
   const failed = !isOld && (get('failed', 'status') ?? get('failed', 'overview'));
   const pulse = isOld ? (deployment.currentAt ? `${length(age())} old` : 'Not live') : deployment.currentAt ? 'Live' : 'Connecting';
-  document.title = [name ?? TABS[view], status()?.cluster, 'Tenure'].filter(Boolean).join(' · ');
+  document.title = [View === NoSuchPage ? 'No such page' : name ?? TABS[view], status()?.cluster, 'Tenure'].filter(Boolean).join(' · ');
   return html`
     <a class="skip" href="#main">Skip to the content</a>
     <header>
       <a class="brand" href="/"><img src="/page/icon.svg" alt="" />Tenure<span class="dim">${status()?.cluster}</span></a>
       <nav>${Object.entries(TABS).map(([path, label]) => html`<a href="/${path}" aria-current=${path === view ? 'page' : null}>${label}</a>`)}</nav>
-      <span class="who dim">${deployment.caller.name}</span>
+      <span class="who dim">${[deployment.caller.name, deployment.caller.may_act === false && 'read-only'].filter(Boolean).join(' · ')}</span>
       <span class="pulse ${pulse === 'Live' ? 'ok' : ''}" title="The data is at most ${length(age())} old">${pulse}</span>
     </header>
     ${isOld && html`<${CutOff} />`}
     <main id="main" tabindex="-1" class=${isOld ? 'old' : ''}>
       <${ErrorNotice} error=${failed && { message: `Findings and forecasts may be missing: ${failed}` }} />
-      ${deployment.loaded ? html`<${VIEWS[view] ?? Now} key=${location.pathname} name=${name} epoch=${Number(epoch)} />`
+      ${deployment.loaded ? html`<${View} key=${location.pathname} name=${name} epoch=${Number(epoch)} />`
         : html`<${Head} title="Connecting…" /><${ErrorNotice} error=${deployment.error} />`}
     </main>
     <${Action} />`;
@@ -77,6 +80,17 @@ addEventListener('keydown', (event) => {
   event.preventDefault();
   filter.focus();
 });
+
+// The browser drops the focus when its element is moved or removed. A keyboard user would then start again at the top.
+let focused = null;
+addEventListener('focusin', (event) => (focused = event.target));
+addEventListener('pointerdown', () => (focused = null));
+new MutationObserver((changes) => {
+  if (!focused || document.activeElement !== document.body) return;
+  if (!changes.some((change) => [...change.removedNodes].some((it) => it.contains(focused)))) return;
+  const substitute = document.querySelector('dialog[open] .buttons button') ?? document.getElementById('main');
+  (focused.isConnected ? focused : substitute).focus({ preventScroll: true });
+}).observe(document.body, { childList: true, subtree: true });
 
 addEventListener('popstate', () => show(null));
 setInterval(redraw, 1000);

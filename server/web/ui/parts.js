@@ -20,6 +20,7 @@ export const Icon = ({ level }) =>
 export const Mark = ({ level, children }) => html`<span class="mark"><${Icon} level=${level} /><span>${children}</span></span>`;
 export const node = (name) => html`<a href="/nodes/${name}">${name}</a>`;
 export const service = (name) => html`<a href="/service/${name}">${name}</a>`;
+export const epochLabel = (epoch) => html`<span class="word">epoch ${say.inEra(epoch)}</span>`;
 export const when = (ms) => html`<time title=${say.utc(ms)}>${say.ago(ms)}<small>${say.local(ms)}</small></time>`;
 // Shows a message from a server. Text in backticks is formatted as code.
 export const sentence = (text) => text.split('`').map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
@@ -129,10 +130,23 @@ export const Commands = ({ lines }) => html`
 // The findings of the cluster. The worst come first.
 export const findings = () => status()?.findings ?? [];
 
+// Such a finding is about the way from the clients to a service, whose instances may be healthy.
+const isOfProxy = (it) => ['proxy_fails', 'proxy_unheard'].includes(it.what.code);
+
 // Returns a function from the name of a service or node to its findings.
 export function findingsBy(code) {
   const groups = grouped(findings().filter((it) => it.subject.code === code), ({ subject }) => subject.values.name ?? subject.values);
   return (name) => groups.get(name) ?? [];
+}
+
+// Whether the leader has lost the heartbeats of a node.
+export const isSilent = (name) => findings().some(({ subject, what }) =>
+  subject.code === 'node' && subject.values.name === name && what.code === 'unheard' && ['silent', 'never_heard'].includes(what.values.code));
+
+// The `completeness` of a finding has another form than that of a receipt.
+export function tellsOfLoss({ what: { code, values } }) {
+  if (code !== 'failed_over') return false;
+  return values.completeness === 'unknown' || Boolean(values.completeness.bounded || values.completeness.best_survivor);
 }
 
 export function grouped(items, keyOf) {
@@ -142,20 +156,24 @@ export function grouped(items, keyOf) {
 }
 
 // A finding's sentence, then its code. Two findings have their own text here, with the local time or with a link.
-function finding({ what: { code, values: it, sentence: text }, subject, runbook }) {
+function finding(found) {
+  const { what: { code, values: it, sentence: text }, subject, runbook } = found;
   const tag = runbookCode(runbook);
   if (code === 'paused') return html`Automatic failover and repair are paused for ${subject.sentence} ${say.until(it.until)} (“${it.reason}”).${tag}`;
   if (code !== 'failed_over') return html`${sentence(text)}${tag}`;
-  const mayLack = it.completeness === 'unknown' || it.completeness.bounded || it.completeness.best_survivor;
   return html`
-    ${it.service} failed over, and no operator has reviewed that yet. ${mayLack && html`<b>Acknowledged writes may be lost. </b>`}
+    ${it.service} failed over ${say.ago(it.at)} (epoch ${say.inEra(it.epoch)}), and no operator has reviewed that yet.
+    ${' '}${tellsOfLoss(found) && html`<b>Acknowledged writes may be lost. </b>`}
     <a href="/change/${it.service}/${it.epoch}">Review it</a>${tag}`;
 }
 
+// Findings of one kind are shown as one. Each failover is a kind of its own, or a harmless one would hide one that lost writes.
+const kindOf = ({ runbook, subject, what }) => `${runbook} ${subject.sentence} ${['failed_over', 'writes_lost'].includes(what.code) ? what.values.epoch : ''}`;
+
 // What follows from a cause. A consequence that has a remedy of its own is always shown, and so is the worst one.
 function Consequences({ list }) {
-  const kinds = [...grouped(list, (it) => `${it.runbook} ${it.subject.sentence}`).values()];
-  const isShown = ([it], at) => (at === 0 && it.severity !== 'warning') || ['blocked', 'no_quorum', 'failed_over'].includes(it.what.code);
+  const kinds = [...grouped(list, kindOf).values()];
+  const isShown = ([it], at) => ((at === 0 || isOfProxy(it)) && it.severity !== 'warning') || ['blocked', 'no_quorum', 'failed_over'].includes(it.what.code);
   const item = ([it, ...alike]) => html`
     <li>${it.what.code === 'failed_over' ? finding(it) : html`${sentence(it.brief)}${alike.length > 0 && ` (And ${alike.length} more like this.)`}${runbookCode(it.runbook)}`}</li>`;
   const [shown, folded] = [kinds.filter(isShown), kinds.filter((it, at) => !isShown(it, at))];
@@ -163,6 +181,9 @@ function Consequences({ list }) {
     ${shown.length > 0 && html`<p class="dim">As a result:</p><ul>${shown.map(item)}</ul>`}
     ${folded.length > 0 && html`<details class="consequences"><summary>${say.count(folded.length, shown.length ? 'more consequence' : 'consequence')}</summary><ul>${folded.map(item)}</ul></details>`}`;
 }
+
+// A finding names its node directly, or by a reference, which may have only an id.
+const nodeOf = ({ what: { values } }) => (typeof values?.node === 'string' ? values.node : values?.node?.name);
 
 // The stories in which the findings of `list` occur. Each has its cause first, even if that is about something else.
 export function Findings({ list }) {
@@ -173,8 +194,8 @@ export function Findings({ list }) {
     code === 'service' ? service(values) : code === 'node' && values.name ? node(values.name)
     : code.startsWith('server') ? html`<a href="/servers">${sentence}</a>` : sentence;
   const entry = ({ severity, cause, consequences }) => html`
-    <div class="card findings ${severity}" key="${cause.subject.sentence} ${cause.runbook} ${cause.what.values?.node}"><dl>
-      <dt><${Mark} level=${severity}><b>${subject(cause.subject)}${cause.what.values?.node && html` on ${node(cause.what.values.node)}`}</b><//></dt>
+    <div class="card findings ${severity}" key="${kindOf(cause)} ${nodeOf(cause)}"><dl>
+      <dt><${Mark} level=${severity}><b>${subject(cause.subject)}${nodeOf(cause) && html` on ${node(nodeOf(cause))}`}</b><//></dt>
       <dd><p>${finding(cause)}</p><${Consequences} list=${consequences} /></dd>
     </dl></div>`;
   return html`${shown.map(entry)}${more}`;
@@ -182,7 +203,14 @@ export function Findings({ list }) {
 
 export const pauses = () => all('pause').filter((it) => !it.until_ms || it.until_ms > Date.now());
 
+// A service's row of `tenure status`. After a failed request the old one would pass for current.
+export const summaryOf = (name) => (get('failed', 'status') ? undefined : status()?.summaries.find((it) => it.service === name));
+
+// What kind of addresses a summary has, if they are not those of a proxy.
+export const addressNote = (summary) => summary?.is_direct && "the database's own port, as there is no proxy";
+
 // Combines a service's assignment with its overview (forecast and receipt). The overview arrives a moment later.
+// `health` is the level of its instances, and `reach` that of its proxies. A failover does not help against a bad `reach`.
 export function standing(name) {
   const now = get('assignment', name);
   const known = get('overview', name);
@@ -191,22 +219,27 @@ export function standing(name) {
   const primary = now?.primary?.node;
   const replicas = overview?.in_sync ?? [];
   const isMoving = !isUnknown && (!overview || (!overview.confirmed && Date.now() - overview.since_ms < 2000));
-  const health = say.worst(findings().filter((it) => it.subject.code === 'service' && it.subject.values === name));
+  const own = findings().filter((it) => it.subject.code === 'service' && it.subject.values === name);
+  const health = say.worst(own.filter((it) => !isOfProxy(it)));
+  const reach = say.worst(own.filter(isOfProxy));
   const isBlind = !status() || get('failed', 'status') || findings().some((it) => ['incomplete', 'no_quorum'].includes(it.what.code));
   const adoption = findings().find((it) => it.what.code === 'not_started' && it.subject.values === name)?.what.values;
   const state = adoption ? ['warning', `${adoption.adopted} of ${adoption.wanted} adopted`] : !primary ? ['critical', 'no primary'] : isUnknown || isBlind ? ['neutral', 'is in an unknown state']
     : isMoving ? ['moving', 'is taking over'] : health === 'critical' ? ['critical', 'is down']
     : health === 'unknown' ? ['unknown', 'may be down'] : ['ok', 'is up'];
-  return { now, overview, primary, replicas, state, adoption, forecast: state[0] === 'ok' ? overview.forecast : null };
+  return { name, now, overview, primary, replicas, state, health, reach, adoption, forecast: state[0] === 'ok' ? overview.forecast : null };
 }
 
 // Whether a failover would work now: a level, a short answer, and its reason.
-export function readiness({ overview, forecast, state, adoption }) {
+export function readiness({ name, overview, forecast, state, adoption }) {
   if (adoption) return ['warning', 'Not started', 'Nothing fails over yet.'];
   if (overview && !overview.has_agents) return ['neutral', 'Manual failover only', 'No agent manages this service.'];
   if (state[0] === 'critical') return ['critical', 'Already down', 'The service has no working primary.'];
   if (!forecast) return ['neutral', 'Unknown', state[0] === 'moving' ? 'The primary is being changed.' : state[0] === 'unknown' ? 'No test write has succeeded recently.' : "Tenure's leader has not answered."];
-  if (forecast.takes_over) return ['ok', `${forecast.takes_over} takes over`, `after ${say.outage(forecast)} without writes`];
+  if (forecast.takes_over) {
+    const risk = say.mayLoseWrites(get('service', name)?.policy ?? {}) && html`, and <b>the latest writes can be lost</b>`;
+    return ['ok', `${forecast.takes_over} takes over`, html`after ${say.outage(forecast)} without writes${risk}`];
+  }
   const { code, values, sentence: text, runbook } = forecast.blocker;
   const why = code === 'anti_flap' ? `The last failover blocks another one for ${say.length(values.left)}, or until you review it.` : sentence(text);
   return ['warning', 'No failover', html`${why}${runbookCode(runbook)}`];
@@ -216,9 +249,9 @@ export const Changes = ({ receipts, named }) => html`
   <${Table} columns=${['Change', 'When', 'Why', 'Data', 'Write outage']} rows=${receipts} step=${8}
     id=${(it) => `${it.service} ${it.epoch}`} empty="There has been no failover or switchover."
     cells=${(it) => [
-      html`<a href="/change/${it.service}/${it.epoch}"><b>${it.from ?? 'nobody'} → ${it.to}</b></a><small>${named && `${it.service}, `}epoch ${say.inEra(it.epoch)}</small>`,
+      html`<a href="/change/${it.service}/${it.epoch}"><b>${it.from ?? 'nobody'} → ${it.to}</b></a><small>${named && `${it.service}, `}${epochLabel(it.epoch)}</small>`,
       when(it.stamp_ms),
-      html`${say.cause(it)}${say.isFailover(it) && html`<small>${it.reviewed ? 'reviewed' : 'not reviewed yet'}</small>`}`,
+      html`${say.cause(it)}<small>${say.needsReview(it) ? 'not reviewed yet' : it.reviewed && 'reviewed'}</small>`,
       html`<${Mark} level=${say.lossLevel(it)}>${say.loss(it)}<//>`,
       !it.from ? null : it.timeline.confirmed_ms === null ? 'unknown' : say.length(it.timeline.confirmed_ms),
     ]} />`;

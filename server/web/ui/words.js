@@ -4,6 +4,9 @@ export const number = new Intl.NumberFormat('en').format;
 export const count = (n, one, many = `${one}s`) => `${number(n)} ${n === 1 ? one : many}`;
 // An epoch or a term. After a recovery the integer begins at 10^12 times the era.
 export const inEra = (n) => (n < 1e12 ? `${n}` : `${n % 1e12} of era ${Math.floor(n / 1e12)}`);
+// Some names, or only how many they are if a list would be too long to read.
+export const listed = (names, noun) => (names.length > 5 ? count(names.length, noun) : new Intl.ListFormat('en').format(names));
+export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 export const byName = new Intl.Collator('en', { numeric: true }).compare;
 export const utc = (ms) => new Date(ms).toISOString().replace('T', ' ').replace('Z', ' UTC');
 export const local = new Intl.DateTimeFormat(undefined, {
@@ -61,6 +64,14 @@ export const fence = ({ fence, from }) => ({
 const cameBack = ({ returned }) => ['ahead', 'diverged'].includes(returned?.rejoin);
 const notCompared = ({ returned }) => returned?.rejoin === 'not_compared';
 const leftBehind = ({ evidence }) => evidence.some(({ code }) => code === 'left_behind');
+const hasArchiveGap = ({ evidence }) => evidence.some(({ code, values }) => code === 'left_behind' && values.kind === 'unarchived_wal');
+
+// Whether a review would mark this receipt. With a narrower rule than `Receipt::is_open`, a review would clear a warning that nobody saw.
+export function needsReview(it) {
+  const hasSetDataAside = cameBack(it) || notCompared(it) || it.set_aside?.length > 0;
+  return !it.reviewed && (isFailover(it) || !it.completeness.lossless || hasArchiveGap(it) || hasSetDataAside);
+}
+
 export const lossLevel = (it) => (!it.completeness.lossless ? 'critical' : cameBack(it) || leftBehind(it) ? 'warning' : 'ok');
 export const loss = (it) => (!it.completeness.lossless ? 'Acknowledged writes may be lost' : cameBack(it) ? 'No acknowledged write lost, but later ones were'
   : leftBehind(it) ? 'No replicated write lost, but something was left behind'
@@ -78,6 +89,16 @@ const covered = ({ completeness, from, to }) => ({
 })[completeness.proof] ?? `Nothing proves that ${to} has every acknowledged write. Check the data.`;
 
 export const proof = (it) => `${covered(it)}${it.other_writes ? ` ${it.other_writes}` : ''}`;
+
+// One sentence for each loss that `proof` does not cover.
+export function discarded(it) {
+  const left = it.evidence.filter(({ code }) => code === 'left_behind').map((one) => `${capitalized(one.sentence)}.`);
+  const returned = cameBack(it) || notCompared(it) ? [`${it.from} ${it.returned.sentence}.`] : [];
+  return [...left, ...returned, ...(it.set_aside ?? [])];
+}
+
+// Whether a service's mode allows an automatic failover that loses writes.
+export const mayLoseWrites = ({ mode, stateless }) => !stateless && Boolean(mode?.startsWith('asynchronous'));
 
 // What a service's mode, and the acknowledgements in force, mean for its writes.
 export const protection = ({ mode, stateless }, acks) => (stateless ? 'The service has no data.'

@@ -40,11 +40,16 @@ function Lacking({ of }) {
 const storeCells = (it) => [
   html`<${Mark} level=${it.lost ? 'critical' : it.draining ? 'moving' : 'ok'}><b>${node(it.node)}</b> ${it.lost ? 'lost' : it.draining && 'draining'}<//>`,
   it.zone,
-  `${say.number(it.fresh)} of ${say.number(it.items)}`,
-  say.bytes(it.fresh_bytes),
-  it.total ? html`${say.bytes(it.free)} free of ${say.bytes(it.total)}<span class="track"><i style=${{ width: `${100 - (100 * it.free) / it.total}%` }} /></span>`
+  // The catalog goes on listing the copies of a lost node, but nobody can read them.
+  it.lost ? html`none readable<small>had ${say.number(it.fresh)}</small>` : `${say.number(it.fresh)} of ${say.number(it.items)}`,
+  it.lost ? null : say.bytes(it.fresh_bytes),
+  it.lost ? html`<span class="dim">unknown</span>` : it.total ? html`${say.bytes(it.free)} free of ${say.bytes(it.total)}<span class="track"><i style=${{ width: `${100 - (100 * it.free) / it.total}%` }} /></span>`
     : html`<span class="dim">not reported</span>`,
 ];
+
+// Trouble comes first. The free bytes change with each write, so rows that were sorted by them would keep swapping.
+const isNearlyFull = (it) => it.free < it.total / 10;
+const byTrouble = (a, b) => b.lost - a.lost || b.draining - a.draining || isNearlyFull(b) - isNearlyFull(a) || say.byName(a.node, b.node);
 
 function OfService({ it }) {
   const spread = Object.entries(it.by_fresh_copies).filter(([, items]) => items)
@@ -55,7 +60,7 @@ function OfService({ it }) {
       ${it.rebalance && html`<p class="notice">A rebalance ${it.rebalance.paused ? 'is paused' : 'is running'}, with ${say.count(it.rebalance.moves, 'copy', 'copies')} left to move.</p>`}
       ${it.verify && html`<p class="notice">Verified ${say.number(it.verify.compared)} of ${say.number(it.verify.copies)} copies: ${say.number(it.verify.differ)} differ.</p>`}
       <${Table} columns=${['Node', 'Zone', 'Up-to-date copies', 'Size', 'Disk space']} step=${10} id=${(store) => store.node} cells=${storeCells}
-        rows=${[...it.storage_nodes].sort((a, b) => b.lost - a.lost || b.draining - a.draining || a.free - b.free)} empty="This service has no instances yet." />
+        rows=${it.storage_nodes.toSorted(byTrouble)} empty="This service has no instances yet." />
     <//>`;
 }
 

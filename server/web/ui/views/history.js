@@ -9,7 +9,7 @@ const who = (entry) => entry.actor || 'unknown';
 
 // The times in the address are UTC, so that a link means the same in every time zone.
 const Time = ({ name, label }) => html`
-  <label>${label} (UTC)<input type="datetime-local" defaultValue=${parameter(name)} onChange=${(event) => setParameter(name, event.target.value)} /></label>`;
+  <label>${label} (UTC)<input type="datetime-local" value=${parameter(name)} onChange=${(event) => setParameter(name, event.target.value)} /></label>`;
 const bound = (name) => (parameter(name) ? Date.parse(`${parameter(name)}Z`) : NaN);
 
 function cells(entry) {

@@ -3,7 +3,7 @@ import { html, useMemo } from '../vendor/preact.js';
 import { pauseOrResume } from '../actions.js';
 import { all, get, deployment, status, useRead } from '../live.js';
 import { Answer, Commands, Filter, Findings, Head, Mark, Section, Table, Tile } from '../parts.js';
-import { filtered, findingsBy, grouped, readiness, service, standing, useFirst } from '../parts.js';
+import { filtered, findingsBy, grouped, isSilent, readiness, service, standing, summaryOf, useFirst } from '../parts.js';
 import * as say from '../words.js';
 import { health, role } from './service.js';
 
@@ -24,7 +24,7 @@ function allCells() {
   const primaries = grouped(all('assignment'), (it) => it.primary?.node);
   const replicas = grouped(all('overview').flatMap((it) => it.in_sync ?? []), (name) => name);
   const failing = grouped(get('deployment', 'failing') ?? [], ([name]) => name);
-  const cells = all('node').map(({ name, zone, lifecycle, labels }) => {
+  const cells = all('node').map(({ name, zone, lifecycle, labels, proxies }) => {
     const [leads, follows, pin] = [primaries.get(name), replicas.get(name), get('pin', name)];
     const notes = [
       // A cell has room only for the first sentence. The node's own view has the whole message.
@@ -33,6 +33,7 @@ function allCells() {
       pin && `pinned ${pin.pin}`,
       leads && `primary of ${leads.length > 2 ? say.count(leads.length, 'service') : leads.map((it) => it.service).join(', ')}`,
       follows && `replica of ${say.count(follows.length, 'service')}`,
+      proxies?.length > 0 && say.count(proxies.length, 'proxy', 'proxies'),
     ];
     const level = of(name).length ? say.worst(of(name)) : failing.has(name) ? 'warning' : lifecycle === 'active' && status()?.leader ? 'ok' : 'neutral';
     const text = notes.filter(Boolean).join(' · ') || lifecycle;
@@ -58,8 +59,8 @@ function Zones() {
     ${more}${!zones.length && html`<p class="empty">No nodes found.</p>`}`;
 }
 
-// The leader forecasts only the loss of a primary. For other instances, this function counts the remaining ones.
-function effect(instance) {
+// The leader does not forecast the loss of a replica, so this function counts the remaining ones.
+function effect(instance, forecasts) {
   const it = standing(instance.service);
   const policy = get('service', instance.service)?.policy;
   if (!policy || !it.overview || it.primary === instance.node) return readiness(it);
@@ -72,17 +73,66 @@ function effect(instance) {
     const why = `${say.count(left, 'replica')} would be left in sync, ${then}.`;
     return left < acks && !goesOn ? ['critical', 'Writes may stop', why] : [left && !goesOn ? 'ok' : 'warning', `${it.primary} stays primary`, why];
   }
-  const left = it.overview.healthy - Number(['healthy', 'degraded'].includes(instance.health));
-  const need = policy.healthy_min ?? policy.write_min;
-  const why = `${say.count(left, 'healthy instance')} would be left, and the service needs ${need}.`;
-  if (left < need) return ['critical', 'Too few instances are left', why];
-  if (it.overview.under_replicated) return ['warning', 'Items may become unreadable', 'Some items lack copies already.'];
-  if (policy.copies === 1) return ['critical', 'Its items become unreadable', 'Each item has only one copy.'];
-  return left < policy.copies ? ['warning', 'Works with too few copies', why] : ['ok', 'The service keeps working', why];
+  const spread = forecasts.find((one) => one.service === instance.service && one.spread)?.spread;
+  if (!spread) return ['neutral', 'Unknown', "Tenure's leader has no forecast for this service."];
+  const why = `${say.count(spread.serving.length, 'instance')} would still serve, and the service needs ${spread.needed}.`;
+  if (spread.serving.length < spread.needed) return ['critical', 'Too few instances are left', why];
+  if (spread.items?.unreadable) return ['critical', `${say.count(spread.items.unreadable, 'item')} would be unreadable`, 'No other node has an up-to-date copy.'];
+  return spread.items?.lacking ? ['warning', 'Works with too few copies', why] : ['ok', 'The service keeps working', why];
+}
+
+function effectOfProxy(proxy, forecasts) {
+  if (proxy.role === 'replica') return ['warning', 'Its readers lose this address', 'Writes do not go through this proxy.'];
+  const lost = forecasts.find((it) => it.service === proxy.service && it.lost_proxies)?.lost_proxies;
+  if (lost) return ['critical', 'Clients cannot connect', `No other working proxy could take the place of ${lost.join(', ')}.`];
+  return ['warning', 'Its clients need another proxy', 'The service has a working proxy on another node.'];
+}
+
+// What a service is like now, for a node that is gone already.
+function presentState(name) {
+  const { state, primary, health: level, reach } = standing(name);
+  const summary = summaryOf(name);
+  if (reach === 'critical' && level !== 'critical') return ['critical', 'Clients cannot reach it'];
+  if (reach === 'unknown' && level !== 'critical') return ['unknown', 'Clients may be unable to reach it'];
+  if (get('service', name)?.policy.kind === 'primary') return [state[0], primary ? `The primary ${primary} ${state[1]}` : 'It has no primary'];
+  return summary ? [level, `${say.count(summary.serving, 'instance serves', 'instances serve')} it`] : ['neutral', 'Unknown'];
+}
+
+// One row for each instance and each proxy of a node, the worst first. `ofInstance` and `ofProxy` return a level, an answer and its reason.
+function Duties({ name, instances, column, ofInstance, ofProxy }) {
+  const proxies = (get('node', name).proxies ?? []).filter((it) => get('service', it.service));
+  const rows = [
+    ...instances.map((it) => ({ id: it.service, of: it.service, duty: role(it), condition: health(it), result: ofInstance(it) })),
+    ...proxies.map((it) => ({ id: it.listen, of: it.service, duty: html`proxy<small>${it.listen}</small>`, condition: null, result: ofProxy(it) })),
+  ];
+  const hasHealth = instances.length > 0;
+  const cells = ({ of, duty, condition, result: [level, answer, why] }) => [
+    html`<b>${service(of)}</b>`,
+    duty,
+    ...(hasHealth ? [condition] : []),
+    html`<${Mark} level=${level}>${answer}<small>${why}</small><//>`,
+  ];
+  return html`
+    <${Table} columns=${['Service', 'Role here', ...(hasHealth ? ['Health'] : []), column]} empty="Tenure knows of no instance and no proxy on this node."
+      rows=${rows.sort((a, b) => say.rank(a.result[0]) - say.rank(b.result[0]))} id=${(it) => it.id} cells=${cells} />`;
+}
+
+function Forecast({ name, instances }) {
+  const forecasts = useRead(`/v1/what-if/node/lost/${name}`, 3000, get('node', name).modified);
+  return html`
+    <${Answer} of=${forecasts}>${(list) => html`
+      <${Duties} name=${name} instances=${instances} column="Effect" ofInstance=${(it) => effect(it, list)} ofProxy=${(it) => effectOfProxy(it, list)} />`}
+    <//>`;
+}
+
+function Aftermath({ name, instances }) {
+  const ofEither = (it) => presentState(it.service);
+  return html`<${Duties} name=${name} instances=${instances} column="The service now" ofInstance=${ofEither} ofProxy=${ofEither} />`;
 }
 
 function Node({ name }) {
   const { lifecycle, reason, incarnation, zone, weight, labels, modified } = get('node', name);
+  const isLost = isSilent(name);
   const shown = useRead(`/v1/nodes/${name}`, 3000, get('deployment', 'recent'));
   const obstacles = useRead(`/v1/copies/obstacles/${name}?limit=3`, 30e3, modified);
   const [pin, found, silent] = [get('pin', name), findingsBy('node')(name), shown.data?.node.silent_ms];
@@ -105,12 +155,8 @@ function Node({ name }) {
       <//>
       <${Tile} label="Pin" value=${pin ? `pinned ${pin.pin}` : 'none'}>${pin ? `${pin.reason}, ${say.until(pin.until_ms)}` : 'No pin keeps primaries on this node or away from it.'}<//>
     </div>
-    <${Section} title="If ${name} dies now">
-      <${Answer} of=${shown}>${({ instances }) => html`
-        <${Table} columns=${['Service', 'Role here', 'Health', 'Effect']} empty="Nothing happens, because this node runs no service." id=${([it]) => it.service}
-          rows=${instances.map((it) => [it, ...effect(it)]).sort((a, b) => say.rank(a[1]) - say.rank(b[1]))}
-          cells=${([it, level, answer, why]) => [html`<b>${service(it.service)}</b>`, role(it), health(it), html`<${Mark} level=${level}>${answer}<small>${why}</small><//>`]} />`}
-      <//>
+    <${Section} title=${isLost ? `While ${name} is silent` : `If ${name} dies now`}>
+      <${Answer} of=${shown}>${({ instances }) => html`<${isLost ? Aftermath : Forecast} name=${name} instances=${instances} />`}<//>
     <//>
     <${Section} title="What prevents a drain">
       <${Answer} of=${obstacles}>${(list) => html`
@@ -119,7 +165,7 @@ function Node({ name }) {
       <//>
     <//>
     <${Commands} lines=${[
-      ['Predict its loss', `what-if node lost ${name}`],
+      !isLost && ['Predict its loss', `what-if node lost ${name}`],
       lifecycle === 'active' ? ['Drain it', `node drain ${name} --deadline 1h`] : ['Put it back into service', `node activate ${name}`],
       pin && ['Remove the pin', `node unpin ${name}`],
     ]} />`;

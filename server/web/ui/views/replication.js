@@ -38,8 +38,8 @@ function sample(name, instances, facts) {
   redraw();
 }
 
-// No report names its unit. Only the agents of Redis and MySQL report these values.
-const unitOf = (instances) => (instances.some((it) => it.facts.barrier.driver === 'redis') ? ['byte', 'bytes']
+// No report names its unit. Only the agents of Redis, PostgreSQL (`timeline`) and MySQL (`gtid`) report these values.
+const unitOf = (instances) => (instances.some((it) => it.facts.barrier.driver === 'redis' || 'timeline' in it.attributes) ? ['byte', 'bytes']
   : instances.some((it) => 'gtid' in it.attributes) ? ['transaction', 'transactions'] : ['unit of position', 'units of position']);
 
 // Splits one replica's samples into runs of [time, lag]. An unknown lag, a gap or a new primary ends a run.

@@ -3,7 +3,7 @@ import { html } from '../vendor/preact.js';
 import { review, pauseOrResume, rehearse, switchover } from '../actions.js';
 import { get, useRead } from '../live.js';
 import { Answer, Changes, Commands, Findings, Head, Mark, Section, Table, Tile } from '../parts.js';
-import { findingsBy, node, readiness, runbookCode, sentence, standing } from '../parts.js';
+import { addressNote, findingsBy, node, readiness, runbookCode, sentence, standing, summaryOf } from '../parts.js';
 import * as say from '../words.js';
 import { Replication } from './replication.js';
 
@@ -21,10 +21,33 @@ function Instances({ instances, facts, primary }) {
     return own?.offset == null ? null : html`${say.number(own.offset)}<small>${own.silent > 3000 && `reported ${say.length(own.silent)} ago`}</small>`;
   };
   const order = (it) => (it.node === primary ? -1 : say.rank(say.healthLevel(it.health)));
+  const requests = (it) => {
+    if (it.takes_requests === undefined) return 'unknown';
+    if (!it.takes_requests) return 'no';
+    return primary && it.node !== primary ? 'only reads' : 'yes';
+  };
   return html`
-    <${Table} columns=${['Node', 'Role', 'Health', 'Address', ...(facts ? ['Position'] : [])]} id=${(it) => it.node}
+    <${Table} columns=${['Node', 'Role', 'Health', 'Gets requests', 'Address', ...(facts ? ['Position'] : [])]} id=${(it) => it.node}
       rows=${[...instances].sort((a, b) => order(a) - order(b))} empty="This service has no instances yet."
-      cells=${(it) => [html`<b>${node(it.node)}</b>`, role(it), health(it), html`<code>${it.endpoint}</code>`, ...(facts ? [position(it.node)] : [])]} />`;
+      cells=${(it) => [html`<b>${node(it.node)}</b>`, role(it), health(it), requests(it), html`<code>${it.endpoint}</code>`, ...(facts ? [position(it.node)] : [])]} />`;
+}
+
+const REACH = {
+  critical: 'Clients cannot reach the service through its proxy.',
+  unknown: 'No proxy is known to serve clients.',
+  warning: 'One of its proxies fails.',
+};
+
+function WayIn({ name }) {
+  const summary = summaryOf(name);
+  const { reach } = standing(name);
+  const [first, ...others] = summary?.addresses ?? [];
+  const note = first && addressNote(summary);
+  return html`
+    <${Tile} label="Clients connect to" level=${reach === 'ok' ? null : reach} value=${first ?? 'Unknown'}>
+      ${others.length > 0 && html`<p>or ${others.join(', ')}</p>`}
+      ${REACH[reach] ?? (note && `This is ${note}.`)}
+    <//>`;
 }
 
 // A primary that was named by hand has no receipt. The history may still have the time.
@@ -50,7 +73,7 @@ function WithPrimary({ name, policy, found }) {
   const shown = useRead(`/v1/services/${name}`, 2000, news);
   const explained = useRead(isAutomatic ? `/v1/explain/${name}` : null, 1000, news);
   const receipts = useRead(`/v1/receipts?service=${name}&limit=32`, 10e3, news);
-  const open = receipts.data?.find((receipt) => say.isFailover(receipt) && !receipt.reviewed);
+  const open = receipts.data?.find(say.needsReview);
   const [level, answer, why] = readiness(it);
   const next = it.forecast?.takes_over ?? replicas[0] ?? 'NODE';
   const move = !isAutomatic ? ['Set another primary manually', `service manual primary ${name} --to ${next} --expected-epoch ${now?.epoch ?? 0}`]
@@ -68,13 +91,14 @@ function WithPrimary({ name, policy, found }) {
       <${Tile} label="Primary" level=${state[0]} value=${primary ? html`${node(primary)} ${state[1]}` : 'None'}>
         ${primary && html`<${Since} name=${name} now=${now} overview=${overview} />`}
       <//>
+      <${WayIn} name=${name} />
       <${Tile} label="If ${primary ?? 'the primary'} dies now" level=${level} value=${answer}>${why}<//>
       <${Tile} label="Replicas" level=${replicas.length < policy.replicas ? 'warning' : 'ok'} value="${replicas.length} of ${policy.replicas} in sync">
         ${say.protection(policy, now?.acks)}
         ${now?.loss > 0 && html` <b>${say.count(now.loss, 'change')} of primary may have lost some.</b>`}
       <//>
     </div>
-    ${isAutomatic && primary && shown.data && html`
+    ${isAutomatic && !policy.stateless && primary && shown.data && html`
       <${Replication} name=${name} primary=${primary} state=${state} instances=${shown.data.instances} facts=${explained.data?.facts} role=${role} />`}
     ${isAutomatic && html`<${Section} title="What Tenure is doing"><${Answer} of=${explained}>${Decision}<//><//>`}
     <${Section} title="Instances">
@@ -103,6 +127,7 @@ function WithoutPrimary({ name, policy, found }) {
       ${policy.kind === 'copies' && pauseOrResume('service', name)}
     </div>
     <${Findings} list=${found} />
+    <div class="tiles"><${WayIn} name=${name} /></div>
     <${Section} title="Instances"><${Answer} of=${shown}>${({ instances }) => html`<${Instances} instances=${instances} />`}<//><//>
     <${Commands} lines=${[['Show the service', `service show ${name}`], ['Follow its changes', `cluster watch ${name}`]]} />`;
 }
