@@ -2,6 +2,7 @@
 //! `tests/cluster/web`.
 
 use serde_json::json;
+use std::path::Path;
 use testkit::cluster::{Options, binary};
 use testkit::deployment::example::{Example, Stores};
 use testkit::{process::Process, tools, wait::Wait};
@@ -37,6 +38,11 @@ async fn passes(script: &str, options: Options) {
         std::fs::rename(dir.join("deployment.new"), dir.join("deployment.json")).expect("a file");
     };
     keep_running();
+    run_script(script, dir, keep_running).await;
+}
+
+/// Fails with the output of a script unless that passes. `meanwhile` is called until it ends.
+async fn run_script(script: &str, dir: &Path, mut meanwhile: impl FnMut()) {
     let log = std::fs::File::create(dir.join("node.log")).expect("a file");
     let mut node = tokio::process::Command::from(tools::command("node"));
     node.arg(tools::in_repository("tests/cluster/web").join(script))
@@ -47,7 +53,7 @@ async fn passes(script: &str, options: Options) {
         .kill_on_drop(true);
     let mut node = node.spawn().expect("node starts");
     let ended = Wait::seconds(500).find(async || {
-        keep_running();
+        meanwhile();
         node.try_wait().expect("a child can be waited for")
     });
     let passed = ended.await.is_some_and(|status| status.success());
@@ -67,6 +73,14 @@ async fn the_api_answers_as_the_command_line_and_keeps_other_deployments_out() {
 async fn the_page_answers_an_operators_questions() {
     // The cluster is open, because the browser has no certificate.
     passes("page.test.js", Options::servers(1).open()).await;
+}
+
+#[tokio::test]
+#[ignore = "needs node, chromium, redis-server, mariadbd, postgres, git"]
+async fn the_pages_show_what_fails_in_the_demo_and_fit_every_width() {
+    // The script starts `tenure dev` itself, so the directory is only for its output.
+    let dir = tempfile::tempdir().expect("a directory");
+    run_script("demo.test.js", dir.path(), || {}).await;
 }
 
 #[tokio::test]

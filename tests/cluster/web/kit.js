@@ -1,4 +1,4 @@
-// Finds the example cluster that `tests/cluster/web.rs` has started, and starts commands and a browser.
+// Finds the example cluster that `tests/cluster/web.rs` has started, and starts commands, the demo and a browser.
 const { execFile, spawn } = require('node:child_process');
 const { once } = require('node:events');
 const fs = require('node:fs');
@@ -62,6 +62,55 @@ async function example() {
   return { dir, credentials, servers, ask, pidOf, settled, follower: `http://${servers[leader % servers.length]}` };
 }
 
+// The processes below `pid`, each with its command line and its working directory.
+function descendants(pid) {
+  const read = (id) => {
+    try {
+      const parent = Number(/^PPid:\s+(\d+)/m.exec(fs.readFileSync(`/proc/${id}/status`, 'utf8'))[1]);
+      const line = fs.readFileSync(`/proc/${id}/cmdline`, 'utf8').replaceAll('\0', ' ');
+      return [{ pid: Number(id), parent, line, cwd: fs.readlinkSync(`/proc/${id}/cwd`) }];
+    } catch {
+      // The process has ended, or is another user's.
+      return [];
+    }
+  };
+  const all = fs.readdirSync('/proc').filter((name) => /^\d+$/.test(name)).flatMap(read);
+  const below = (parent) => all.filter((it) => it.parent === parent).flatMap((it) => [it, ...below(it.pid)]);
+  return below(pid);
+}
+
+// Starts `tenure dev`, and waits until it has lost and regained its machine.
+async function demo() {
+  // For root, PostgreSQL runs as another user, who must be able to reach its data.
+  fs.chmodSync(directory, 0o711);
+  const child = spawn(PROGRAM, ['dev'], { env: { ...env, TENURE_DIR: '/nonexistent' }, stdio: ['ignore', 'pipe', 'inherit'] });
+  children.push(child);
+  const ended = once(child, 'exit');
+  let said = '';
+  child.stdout.on('data', (text) => (said += text));
+  for (const text of ['Killing m1', 'the web UI']) {
+    await until(`the demo says "${text}"`, () => {
+      if (child.exitCode !== null) throw new Error(`the demo ended:\n${said}`);
+      return said.includes(text);
+    });
+  }
+  const credentials = /TENURE_CREDENTIALS=(\S+)/.exec(said)[1];
+  const root = path.dirname(path.dirname(credentials));
+  // The process whose command line matches `pattern`, on a machine such as m1 or app.
+  const pidOf = (pattern, machine) => descendants(child.pid).find((it) => pattern.test(it.line) && `${it.cwd}/`.startsWith(`${root}/${machine}/`)).pid;
+  return { credentials, pidOf, ask: (...words) => run('--credentials', credentials, ...words), stop: () => (child.kill('SIGINT'), ended) };
+}
+
+// Stops some processes while `check` runs.
+async function whileFrozen(pids, check) {
+  for (const pid of pids) process.kill(pid, 'SIGSTOP');
+  try {
+    await check();
+  } finally {
+    for (const pid of pids) process.kill(pid, 'SIGCONT');
+  }
+}
+
 // Unlike fetch, this sends any header.
 async function open(address, { body, ...options } = {}) {
   const module = address.startsWith('https') ? require('node:https') : http;
@@ -88,7 +137,16 @@ async function browser() {
   page.on('console', (it) => ['error', 'warning'].includes(it.type()) && errors.push(`${it.text()} ${it.location().url}`));
   page.on('pageerror', (error) => errors.push(error.stack));
   const loaded = () => page.locator('body:has(.pulse.ok):has(h1):not(:has([aria-busy]))').filter({ hasNotText: /Asking the|has not answered/ }).waitFor();
-  return { page, errors, loaded, stop: () => chromium.close() };
+  const sees = (role, name, text) => page.getByRole(role, { name }).filter({ hasText: text }).first().waitFor();
+  const press = (role, name) => page.getByRole(role, { name, exact: true, disabled: false }).first().press('Enter');
+  // A dialog is redrawn when its action ends, and a key pressed in that moment may miss the button.
+  async function closeWhenDone() {
+    const dialog = page.getByRole('dialog');
+    await dialog.locator('form > [role=status]').waitFor();
+    await press('button', 'Close');
+    await dialog.waitFor({ state: 'hidden' });
+  }
+  return { page, errors, loaded, sees, press, closeWhenDone, stop: () => chromium.close() };
 }
 
-module.exports = { browser, example, directory, open, post, request, run, sleep, start, until };
+module.exports = { browser, demo, example, directory, open, post, request, run, sleep, start, until, whileFrozen };

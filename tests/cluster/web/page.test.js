@@ -7,26 +7,16 @@ const kit = require('./kit.js');
 // Only Redis has agents in the example.
 const UNSEEN = 'Not all services are known to work';
 
-let dev, ui, browser, page, old, now;
+let dev, ui, browser, page, sees, press, closeWhenDone, old, now;
 before(async () => {
   browser = await kit.browser();
-  page = browser.page;
+  ({ page, sees, press, closeWhenDone } = browser);
   dev = await kit.example();
   // On a busy machine, only the test may move the primary.
   assert.ok((await dev.ask('cluster', 'set', 'switchover=30s', 'fast_lease=10s', 'replica_grace=30s', 'stuck_after=30s')).revision);
   assert.ok((await dev.ask('service', 'set', 'redis-server', 'anti_flap=1h')).revision);
 });
 after(() => Promise.all([browser, ui].map((it) => it?.stop())));
-
-const sees = (role, name, text) => page.getByRole(role, { name }).filter({ hasText: text }).first().waitFor();
-const press = (role, name) => page.getByRole(role, { name, exact: true, disabled: false }).first().press('Enter');
-// A dialog is redrawn when its action ends, and a key pressed in that moment may miss the button.
-async function closeWhenDone() {
-  const dialog = page.getByRole('dialog');
-  await dialog.locator('form > [role=status]').waitFor();
-  await press('button', 'Close');
-  await dialog.waitFor({ state: 'hidden' });
-}
 
 test('the example looks alive, and a failover appears', async () => {
   old = (await dev.settled()).primary.node;
@@ -58,6 +48,9 @@ test('what happens if the new primary dies now, before and after a review?', asy
   await press('button', 'Review…');
   await press('button', 'Review');
   await sees('dialog', 'Review', 'Marked the failover of redis-server as reviewed (epoch 2)');
+  await closeWhenDone();
+  await page.getByRole('button', { name: 'Review…' }).waitFor({ state: 'detached' });
+  await page.locator('main:focus').waitFor();
   await page.goForward();
   await sees('region', `If ${now} dies now`, /db-\d takes over/);
 });
@@ -72,6 +65,40 @@ test('who replicates from whom, and how far behind?', async () => {
   process.kill(dev.pidOf('store', replica), 'SIGSTOP');
   await shows('replication status unknownlag unknown').finally(() => process.kill(dev.pidOf('store', replica), 'SIGCONT'));
   await shows(`replicates from ${now}lag: `);
+});
+
+test('where do clients connect?', async () => {
+  const { addresses } = (await dev.ask('status')).summaries.find((it) => it.service === 'redis-server');
+  await sees('group', 'Clients connect to', addresses[0]);
+});
+
+test('a switchover says that its chosen replica has failed, and offers the other', async () => {
+  const [failing, other] = (await dev.settled()).in_sync.filter((it) => it !== now);
+  await press('button', 'Switch over…');
+  await page.getByLabel('New primary').selectOption(failing);
+  await kit.whileFrozen([dev.pidOf('store', failing)], async () => {
+    await sees('dialog', 'Switch', `${failing} is no longer in sync. Choose another replica.`);
+    await page.getByLabel('New primary').selectOption(other);
+    await page.getByRole('button', { name: `Switch over to ${other}`, disabled: false }).waitFor();
+  });
+  await press('button', 'Cancel');
+});
+
+test('the filter finds a service by the machine of a replica', async () => {
+  const replica = (await dev.settled()).in_sync.find((it) => it !== now);
+  await press('link', 'Now');
+  await page.getByRole('searchbox').fill(replica);
+  const grid = page.getByRole('region', { name: 'Services' });
+  await grid.getByRole('row', { name: 'git-server' }).waitFor({ state: 'detached' });
+  await grid.getByRole('row', { name: 'redis-server' }).waitFor();
+});
+
+test('the tab of the history clears its dates together with its filter', async () => {
+  await page.goto(`${dev.follower}/history?from=2099-01-01T00:00`);
+  await page.getByText('No changes found.').waitFor();
+  await press('link', 'History');
+  await page.getByRole('table').waitFor();
+  assert.equal(await page.getByLabel('From').inputValue(), '');
 });
 
 test('every view has an address, and fits a phone', async () => {
@@ -117,6 +144,38 @@ test('a pause names its author, and ends', async () => {
   await press('button', 'Resume');
   await closeWhenDone();
   await sees('heading', UNSEEN);
+});
+
+test("a pause needs a reason, and replaces a colleague's only with consent", async () => {
+  await press('button', 'Pause automation…');
+  const reason = page.getByRole('textbox');
+  await reason.fill('   ');
+  assert.equal(await reason.evaluate((input) => input.checkValidity()), false);
+  await reason.fill('mine');
+  const replace = page.getByRole('button', { name: 'Replace the pause' });
+  // The second pause shows that the consent to the first does not carry over.
+  for (const theirs of ['power test', 'longer power test']) {
+    assert.ok((await dev.ask('pause', '--cluster', '--for', '24h', '--reason', theirs)).revision);
+    await sees('dialog', 'Pause', new RegExp(`paused already, until .*“${theirs}”`));
+    assert.ok(await replace.isDisabled());
+    await page.getByRole('checkbox').check();
+  }
+  await press('button', 'Replace the pause');
+  await closeWhenDone();
+  await sees('group', 'Automation', /Paused.*: mine/);
+});
+
+test('resuming a service says that the cluster stays paused', async () => {
+  assert.ok((await dev.ask('pause', 'redis-server', '--reason', 'upgrade')).revision);
+  await press('link', 'redis-server');
+  await sees('heading', 'redis-server');
+  await press('button', 'Resume automation…');
+  await sees('dialog', 'Resume', /stays paused for the whole cluster until .*mine/);
+  await press('button', 'Resume');
+  await closeWhenDone();
+  assert.ok((await dev.ask('resume', '--cluster')).revision);
+  await press('link', 'Now');
+  await sees('group', 'Automation', /^AutomationOn/);
 });
 
 test('a dialog that opens in the moment when another closes stays open', async () => {
@@ -176,10 +235,20 @@ test('a rehearsal is refused while anything is in doubt', async () => {
   await press('link', 'Now');
 });
 
+test('a mistyped address gets a page, and no word about the access key', async () => {
+  const { origin } = new URL(page.url());
+  for (const path of ['/runbook/no-such-code', '/node/db-1']) {
+    assert.equal((await page.goto(origin + path)).status(), 404);
+    await sees('heading', 'There is no such page');
+  }
+  await press('link', 'Go to the first page.');
+  await sees('heading', UNSEEN);
+});
+
 test('a page that is cut off goes grey, says its age, and recovers', async () => {
   process.kill(dev.pidOf('server', 1), 'SIGSTOP');
   const grey = page.locator('body:has(main.old)').filter({ hasText: /\d s old/, hasNotText: UNSEEN });
-  await grey.waitFor().finally(() => process.kill(dev.pidOf('server', 1), 'SIGCONT'));
+  await grey.getByRole('button', { name: 'Pause automation…', disabled: true }).waitFor().finally(() => process.kill(dev.pidOf('server', 1), 'SIGCONT'));
   await page.locator('main:not(.old)').waitFor();
 });
 
