@@ -110,7 +110,7 @@ async fn a_web_server_serves_while_its_status_says_so() {
     let first = driver.observe().await;
     assert_eq!(
         (first.health, first.presence),
-        (Health::Starting, Presence::Running)
+        (Health::Unknown, Presence::Running)
     );
     let seen = see_health(&mut driver, Health::Healthy).await;
     assert_eq!(seen.facts.load, Some(40));
@@ -197,4 +197,84 @@ async fn a_peer_refuses_requests() {
         .unwrap_err();
     assert!(!refused.retry_helps());
     assert!(refused.to_string().contains("has no role"), "{refused}");
+}
+
+/// Puts TLS before a server. Returns its address, and the setting that trusts its certificate.
+async fn secured(
+    directory: &std::path::Path,
+    to: std::net::SocketAddr,
+    protocol: &str,
+) -> (Endpoint, String) {
+    use tokio_rustls::rustls::{ServerConfig, pki_types::PrivateKeyDer};
+    let made = rcgen::generate_simple_self_signed(["web.example".to_owned()]).unwrap();
+    let ca_file = directory.join("ca.pem");
+    std::fs::write(&ca_file, made.cert.pem()).unwrap();
+    let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
+    let builder = ServerConfig::builder_with_provider(tenure_proto::net::crypto_provider().into());
+    let builder = builder
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
+    let mut config = builder
+        .with_single_cert(vec![made.cert.der().clone()], key)
+        .unwrap();
+    config.alpn_protocols = vec![protocol.into()];
+    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = Endpoint::new(&listener.local_addr().unwrap().to_string()).unwrap();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let accepting = acceptor.accept(stream);
+            tokio::spawn(async move {
+                let mut inner = tokio::net::TcpStream::connect(to).await?;
+                tokio::io::copy_bidirectional(&mut accepting.await?, &mut inner).await
+            });
+        }
+    });
+    (endpoint, format!("tls.ca_file = {ca_file:?}\n"))
+}
+
+#[tokio::test]
+async fn a_check_over_https_needs_the_right_certificate() {
+    let (web, directory) = (web().await, tempfile::tempdir().unwrap());
+    let to = web.endpoint.as_str().parse().unwrap();
+    let (endpoint, trust) = secured(directory.path(), to, "http/1.1").await;
+    let settings = format!("{}\n{trust}", READY.replace("http", "https"));
+    let seen = see_health(&mut peer(&endpoint, &settings), Health::Failing).await;
+    assert!(
+        seen.note.as_str().contains("not valid for name"),
+        "{}",
+        seen.note
+    );
+    let mut driver = peer(
+        &endpoint,
+        &format!("{settings}tls.server_name = 'web.example'"),
+    );
+    see_health(&mut driver, Health::Healthy).await;
+    web.status.store(503, Ordering::Relaxed);
+    see_health(&mut driver, Health::Failing).await;
+}
+
+#[tokio::test]
+async fn a_check_over_grpc_follows_the_health_of_its_service() {
+    use tonic_health::ServingStatus::{NotServing, Serving};
+    let (reporter, service) = tonic_health::server::health_reporter();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (to, directory) = (listener.local_addr().unwrap(), tempfile::tempdir().unwrap());
+    let incoming = tonic::transport::server::TcpIncoming::from(listener);
+    tokio::spawn(tonic::transport::Server::builder().serve_with_incoming(service, incoming));
+    let (endpoint, trust) = secured(directory.path(), to, "h2").await;
+    let over_tls = format!("check = 'grpc'\n{trust}tls.server_name = 'web.example'");
+    see_health(&mut peer(&endpoint, &over_tls), Health::Healthy).await;
+
+    let mut driver = peer(
+        &Endpoint::new(&to.to_string()).unwrap(),
+        "check = 'grpc'\ngrpc_service = 'shop'",
+    );
+    let seen = see_health(&mut driver, Health::Failing).await;
+    assert!(seen.note.as_str().contains("NotFound"), "{}", seen.note);
+    for (status, health) in [(Serving, Health::Healthy), (NotServing, Health::Failing)] {
+        reporter.set_service_status("shop", status).await;
+        see_health(&mut driver, health).await;
+    }
 }

@@ -11,7 +11,11 @@ const UNREAD: usize = 2_000;
 
 /// One line for each case. Redis must have the key `large`.
 pub fn measure(proxy: SocketAddr, pid: u32, connections: usize) -> Result<String, Error> {
-    let resident = || resident_mb(pid).ok_or_else(|| Error::Refused("the proxy has ended".into()));
+    let resident = || {
+        tenure_benches::usage::Usage::of(pid)
+            .map(|usage| usage.resident_mb)
+            .ok_or_else(|| Error::Refused("the proxy has ended".into()))
+    };
     let before = resident()?;
     let mut deaf = TcpStream::connect(proxy).map_err(Error::failed("connecting"))?;
     let asked = deaf.write_all("GET large\r\n".repeat(UNREAD).as_bytes());
@@ -37,10 +41,4 @@ pub fn measure(proxy: SocketAddr, pid: u32, connections: usize) -> Result<String
         UNREAD / 10,
         resident()?
     ))
-}
-
-fn resident_mb(pid: u32) -> Option<f64> {
-    let process = procfs::process::Process::new(pid.cast_signed()).ok()?;
-    let kib = process.status().ok()?.vmrss?;
-    Some(kib as f64 * 1_024.0 / 1e6)
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use tenure_benches::report::Report;
+use tenure_benches::usage::Usage;
 use tenure_client::copies::PlaceItem;
 use tenure_client::{Client, Consistency, Options};
 use tenure_core::copies::{ItemName, Reported};
@@ -236,23 +237,5 @@ impl Deployment {
             );
         }
         Ok(())
-    }
-}
-
-struct Usage {
-    cpu_s: f64,
-    resident_mb: f64,
-    files: usize,
-}
-
-impl Usage {
-    fn of(pid: u32) -> Option<Self> {
-        let process = procfs::process::Process::new(pid.cast_signed()).ok()?;
-        let stat = process.stat().ok()?;
-        Some(Self {
-            cpu_s: (stat.utime + stat.stime) as f64 / procfs::ticks_per_second() as f64,
-            resident_mb: process.status().ok()?.vmrss? as f64 * 1_024.0 / 1e6,
-            files: process.fd_count().ok()?,
-        })
     }
 }

@@ -9,5 +9,6 @@ pub mod postgres;
 pub mod report;
 pub mod run;
 pub mod summary;
+pub mod usage;
 
 pub use testkit::{ports, process};

@@ -139,6 +139,7 @@ fn the_reference_has_every_key_of_servers_and_agents() {
             "[storage]",
             "[sentinel]",
             "[dns]",
+            "[consul]",
         ],
     );
     assert_eq!(Vec::from_iter(documented("Server").into_keys()), server);

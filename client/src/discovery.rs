@@ -82,6 +82,8 @@ pub struct Resolved {
     pub instances: Vec<Instance>,
     /// The nodes of the instances.
     pub nodes: Vec<NodeRecord>,
+    /// The pins of those nodes.
+    pub pins: Vec<tenure_core::records::Pin>,
 }
 
 impl Resolved {
@@ -173,6 +175,7 @@ impl Discovery {
             assignment,
             instances: all_parsed("instances", wire.instances)?,
             nodes: all_parsed("nodes", wire.nodes)?,
+            pins: all_parsed("pins", wire.pins)?,
         })
     }
 
@@ -205,8 +208,19 @@ impl Discovery {
     /// # Errors
     /// As for [`Discovery::resolve`], but without `NotFound`.
     pub async fn list(&self, filter: &Filter, consistency: Consistency) -> Result<Listed, Error> {
+        self.list_around(filter, None, consistency).await
+    }
+
+    /// With a node, the server may leave out the records that have nothing to do with it.
+    pub(crate) async fn list_around(
+        &self,
+        filter: &Filter,
+        node: Option<&NodeRef>,
+        consistency: Consistency,
+    ) -> Result<Listed, Error> {
         let (kinds, services) = filter_to_wire(filter);
         let request = v1::ListRequest {
+            node: node.map(Into::into),
             kinds,
             services,
             consistency: consistency.to_wire(),

@@ -203,6 +203,7 @@ async fn named_servers(server: &Server) -> Result<Vec<(ServerId, Endpoint)>, Sta
     let request = v1::ListRequest {
         kinds: vec![v1::RecordKind::Server.into()],
         services: vec![],
+        node: None,
         consistency: Some(v1::Consistency {
             local_max_age_ms: Some(u64::MAX),
         }),

@@ -242,6 +242,11 @@ fn a_server_without_a_quorum_names_primaries_only_while_no_leader_moves_them() {
     let world = World::small();
     assert!(!counts(&world, |_| ()).confirms_stale_state());
     assert!(counts(&world, |beat| beat.contact = LeaderContact::Lost).confirms_stale_state());
+    let has_just_lost_a_later_leader = counts(&world, |beat| {
+        beat.contact = LeaderContact::Lost;
+        beat.high_water_mark.revision.0 = world.state.revision().0 + 1;
+    });
+    assert!(!has_just_lost_a_later_leader.confirms_stale_state());
 }
 
 #[test]

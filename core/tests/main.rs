@@ -35,6 +35,7 @@ mod proofs;
 mod reasons;
 mod receipts;
 mod retries;
+mod routing;
 mod servers;
 mod services;
 mod settings;

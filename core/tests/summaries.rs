@@ -11,6 +11,7 @@ fn judged(unit: RedundancyUnit, findings: &[Finding], quorum: Quorum) -> (Servin
     let mut summary = ServiceSummary {
         service: "db".parse().expect("a name"),
         state: ServingState::Unknown,
+        is_direct: false,
         instances: Vec::new(),
         serving: 1,
         addresses: Vec::new(),
@@ -46,6 +47,20 @@ fn findings_and_a_bare_quorum_take_the_yes_back() {
         judged(Replicas, &found(Severity::Critical), WithSpare),
         (ServingState::Failing, Survival::No)
     );
+}
+
+#[test]
+fn a_hung_proxy_is_not_a_dead_primary() {
+    let hung = Problem::ProxyFails {
+        node: "db-1".parse().expect("a name"),
+        listen: tenure_core::values::Note::default(),
+        why: tenure_core::values::Note::default(),
+    };
+    let both = [hung, Problem::NoPrimary].map(|what| what.of(Subject::Cluster, Severity::Critical));
+    let state = |findings| judged(RedundancyUnit::Replicas, findings, Quorum::WithSpare);
+    assert_eq!(state(&both[..1]), (ServingState::Unreachable, Survival::No));
+    assert_eq!(ServingState::of_instances(&both[..1]), ServingState::Ok);
+    assert_eq!(state(&both).0, ServingState::Failing);
 }
 
 #[test]

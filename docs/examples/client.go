@@ -104,19 +104,37 @@ func (c *cluster) call(within time.Duration, server, route string, body []byte, 
 	return json.NewDecoder(response).Decode(answer)
 }
 
-func (c *cluster) primary(server, service string) (string, error) {
-	var now struct {
-		Primary struct{ Endpoint string }
-		Epoch   uint64
-		Serving bool
+type instance struct {
+	Endpoint, Assigned string
+	TakesRequests      bool   `json:"takes_requests"`
+	Epoch              uint64 `json:"role_epoch"`
+}
+
+// event is the data of one event of a watch: a record, or the progress.
+type event struct {
+	Kind, Key string
+	Record    json.RawMessage
+	AgeMs     *int64 `json:"age_ms"`
+}
+
+// instances has the records of a watch, by their keys.
+type instances map[string]instance
+
+func (all instances) store(change event) error {
+	// A removal has the record null, which leaves an instance that takes no requests.
+	var record instance
+	err := json.Unmarshal(change.Record, &record)
+	all[change.Key] = record
+	return err
+}
+
+func (all instances) describe() string {
+	for _, one := range all {
+		if one.Assigned == "primary" && one.TakesRequests {
+			return fmt.Sprintf("%s serves in epoch %d", one.Endpoint, one.Epoch)
+		}
 	}
-	if err := c.call(silenceMax, server, "/v1/primary/"+service, nil, &now); err != nil {
-		return "", err
-	}
-	if !now.Serving {
-		return "no primary serves", nil
-	}
-	return fmt.Sprintf("%s serves in epoch %d", now.Primary.Endpoint, now.Epoch), nil
+	return "no primary serves"
 }
 
 // watch reports the primary whenever it may have changed, until one server fails. It reads the file
@@ -128,6 +146,10 @@ func watch(path, service string, turn int, report func(string)) error {
 	}
 	defer c.client.CloseIdleConnections()
 	server := c.servers[turn%len(c.servers)]
+	// This read fails at a server without a quorum, whose watch would begin with an old state.
+	if err := c.call(silenceMax, server, "/v1/services/"+service, nil, &struct{}{}); err != nil {
+		return err
+	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	silence := time.AfterFunc(silenceMax, cancel)
@@ -136,19 +158,32 @@ func watch(path, service string, turn int, report func(string)) error {
 		return err
 	}
 	defer events.Close()
-	lines := bufio.NewReader(events)
+	lines, all := bufio.NewReader(events), instances{}
 	for {
 		silence.Reset(silenceMax)
 		line, err := lines.ReadString('\n')
 		if err != nil {
 			return err
 		}
-		if strings.HasPrefix(line, "event: progress") {
-			now, err := c.primary(server, service)
-			if err != nil {
+		if strings.HasPrefix(line, "event: reset") {
+			all = instances{}
+		}
+		if !strings.HasPrefix(line, "data: ") {
+			continue
+		}
+		var data event
+		if err := json.Unmarshal([]byte(strings.TrimPrefix(line, "data: ")), &data); err != nil {
+			return err
+		}
+		switch {
+		case data.Kind == "instance":
+			if err := all.store(data); err != nil {
 				return err
 			}
-			report(now)
+		case data.AgeMs != nil && *data.AgeMs > silenceMax.Milliseconds():
+			return errors.New("the server has lost contact with the others")
+		case data.AgeMs != nil:
+			report(all.describe())
 		}
 	}
 }

@@ -52,21 +52,44 @@ def request(connection, route, body=None):
     return response
 
 
+def describe(instances):
+    for instance in instances:
+        if instance["assigned"] == "primary" and instance["takes_requests"]:
+            return f"{instance['endpoint']} serves in epoch {instance['role_epoch']}"
+    return "no primary serves"
+
+
+def watch(events):
+    """Yields a description of the primary whenever the records of a watch are complete."""
+    instances, name = {}, None
+    for line in events:
+        field, _, value = line.decode().strip().partition(": ")
+        if field == "event":
+            name = value
+        elif field == "data":
+            data = json.loads(value)
+            if name == "reset":
+                instances.clear()
+            elif name == "progress" and data["age_ms"] is not None:
+                if data["age_ms"] > SILENCE_MAX * 1000:
+                    raise Refused("the server has lost contact with the others")
+                yield describe(instances.values())
+            elif data.get("kind") == "instance" and data["record"]:
+                instances[data["key"]] = data["record"]
+            elif data.get("kind") == "instance":
+                instances.pop(data["key"], None)
+            name = None
+
+
 def primaries(path, service):
     """Yields a description of the primary whenever it may have changed. Never ends."""
     for turn in itertools.count():
         try:
             servers = comments(path, "# server ")
             server = servers[turn % len(servers)]
-            events = request(connect(path, server, SILENCE_MAX), f"/v1/watch?service={service}")
-            lookups = connect(path, server, SILENCE_MAX)
-            for line in events:
-                if line.startswith(b"event: progress"):
-                    now = json.load(request(lookups, f"/v1/primary/{service}"))
-                    if now["serving"]:
-                        yield f"{now['primary']['endpoint']} serves in epoch {now['epoch']}"
-                    else:
-                        yield "no primary serves"
+            # This read fails at a server without a quorum, whose watch would begin with an old state.
+            request(connect(path, server, SILENCE_MAX), f"/v1/services/{service}").read()
+            yield from watch(request(connect(path, server, SILENCE_MAX), f"/v1/watch?service={service}"))
         except (OSError, ValueError, Refused, http.client.HTTPException) as why:
             yield f"unknown: {why}"
         time.sleep(0.1)

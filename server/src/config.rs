@@ -113,6 +113,7 @@ pub struct ServerConfig {
     pub(crate) timing: Timing,
     pub(crate) sentinel: Option<ports::Sentinel>,
     pub(crate) dns: Option<ports::Dns>,
+    pub(crate) consul: Option<ports::Consul>,
     pub(crate) keeping: Retention,
     pub(crate) access: access::AccessConfig,
     pub(crate) backup: Option<backup::Schedule>,
@@ -174,11 +175,19 @@ impl ServerConfig {
             .as_ref()
             .map(|sentinel| ("sentinel.listen", sentinel.listen));
         let dns = self.dns.as_ref().map(|dns| ("dns.listen", dns.listen));
+        let consul = self
+            .consul
+            .as_ref()
+            .map(|consul| ("consul.listen", consul.listen));
         let own = [
             ("api.listen", self.api.listen),
             ("raft.listen", self.raft.listen),
         ];
-        own.into_iter().chain(sentinel).chain(dns).collect()
+        own.into_iter()
+            .chain(sentinel)
+            .chain(dns)
+            .chain(consul)
+            .collect()
     }
 
     /// The servers that form the cluster. Empty for a server that joins later.

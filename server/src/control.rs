@@ -11,7 +11,7 @@ use tenure_core::failover::controller::{
 use tenure_core::failover::decision::Blocker;
 use tenure_core::health::{Explanation, Forecast};
 use tenure_core::state::{Command, Reject, State};
-use tenure_core::values::{Millis, Moment, NodeId, Revision, ServiceName, Timestamp};
+use tenure_core::values::{Millis, Moment, NodeId, Note, Revision, ServiceName, Timestamp};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -50,6 +50,8 @@ type Answer<T> = oneshot::Sender<Result<T, ControlError>>;
 enum Request {
     Ask {
         request: OperatorRequest,
+        /// The operator's name in the history.
+        actor: Note,
         answer: Answer<Result<Moved, Blocker>>,
     },
     /// A question that the controller answers at once.
@@ -95,9 +97,14 @@ impl Control {
     pub(crate) async fn ask(
         &self,
         request: OperatorRequest,
+        actor: Note,
         within: Duration,
     ) -> Result<Result<Moved, Blocker>, ControlError> {
-        let asked = |answer| Request::Ask { request, answer };
+        let asked = |answer| Request::Ask {
+            request,
+            actor,
+            answer,
+        };
         self.request(asked, within).await
     }
 
@@ -152,6 +159,17 @@ impl Control {
     pub(crate) async fn hearing(&self) -> Result<AtRevision<Vec<Hearing>>, ControlError> {
         self.query(|controller, now, wall, state| controller.hearing(now, wall, state))
             .await
+    }
+
+    /// The same for one node.
+    pub(crate) async fn hearing_of(
+        &self,
+        node: tenure_core::records::NodeRef,
+    ) -> Result<AtRevision<Vec<Hearing>>, ControlError> {
+        self.query(move |controller, now, wall, state| {
+            controller.hearing_of(now, wall, state, &node)
+        })
+        .await
     }
 
     /// Whether a command may be proposed: see [`Controller::admit`].

@@ -8,6 +8,7 @@ mod bad_input;
 mod calls;
 mod chaos;
 mod copies;
+mod discovery;
 mod linearizable;
 mod logs;
 mod many_services;

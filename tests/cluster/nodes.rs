@@ -5,7 +5,7 @@ mod library;
 mod moves;
 mod pages;
 mod peers;
-mod programs;
+pub(crate) mod programs;
 mod run_page;
 mod singleton;
 mod turnover;

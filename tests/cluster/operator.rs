@@ -276,3 +276,31 @@ fn the_secure_cluster_serves_only_logins() {
         );
     });
 }
+
+#[test]
+fn a_pause_does_not_shorten_that_of_a_colleague() {
+    simulate(async || {
+        let dev = example().await;
+        let pause = async |time: &str, reason: &str| {
+            text(
+                &dev,
+                0,
+                &["pause", "--cluster", "--for", time, "--reason", reason],
+            )
+            .await
+        };
+        pause("24h", "ann").await;
+        let before = json(&dev.ask(&["cluster", "show", "--json"]).await).1;
+        assert!(
+            pause("15m", "bob")
+                .await
+                .contains("(\"ann\"). That pause lasts longer")
+        );
+        assert_eq!(
+            json(&dev.ask(&["cluster", "show", "--json"]).await).1,
+            before
+        );
+        assert!(!pause("1h", "ann").await.contains("already"));
+        assert!(pause("2h", "bob").await.contains("This replaces the pause"));
+    });
+}

@@ -5,4 +5,4 @@ mod clients;
 mod dns;
 mod envoy;
 mod golden;
-mod rig;
+pub(crate) mod rig;

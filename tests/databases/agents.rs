@@ -117,11 +117,11 @@ fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
         assert_eq!(deployment.receipt(epoch).await.account.cause, Cause::First);
         let history = admin.history(0, Consistency::Linearizable).await;
         let history = history.expect("the history");
-        let mut by_leader = history
+        let mut by_ada = history
             .iter()
-            .filter(|entry| entry.actor.as_str() == "controller");
+            .filter(|entry| entry.actor.as_str() == "user ada from 127.0.0.1");
         let is_named =
-            by_leader.any(|entry| entry.reason.as_str() == "user ada from 127.0.0.1: the first");
+            by_ada.any(|entry| entry.reason.as_str() == "user ada from 127.0.0.1: the first");
         assert!(is_named, "{history:?}");
 
         // The primary has no replica yet.

@@ -27,6 +27,8 @@ enum Name {
     Proxy,
     /// `tenure run` beside `etcdctl lock`. It needs root.
     Singleton,
+    /// Consul's API beside Consul, and the memory of 5,000 watchers.
+    Discovery,
     /// Files and repositories beside plain git and plain copies. It needs root.
     Copies,
     /// The comparison of MariaDB's rows beside `pt-table-checksum`, and its cost.
@@ -105,6 +107,7 @@ impl Bench {
             Name::Failover if self.is_of("mysql") => &[Need::Bench, Need::Mysql],
             Name::Failover if self.is_of("postgres") => &[Need::Patroni],
             Name::Failover | Name::Proxy | Name::Sameness => &[Need::Bench],
+            Name::Discovery => &[Need::Consul],
             Name::Copies => &[Need::Copies],
             Name::Size => &[],
         }
@@ -143,6 +146,7 @@ impl Bench {
             Name::Etcd => "versus-etcd",
             Name::Proxy => "proxy",
             Name::Singleton => "singleton",
+            Name::Discovery => "discovery",
             Name::Copies => "copies",
             Name::Sameness => "sameness",
             Name::Size => "size",

@@ -6,7 +6,9 @@ use std::process::Command;
 use crate::debian::run;
 use crate::packages::Package;
 use crate::stage::Failure;
-use Need::{Alerts, Bench, Clients, Copies, Etcd, Mysql, Patroni, Postgres, Tests, Upgrade};
+use Need::{
+    Alerts, Bench, Clients, Consul, Copies, Etcd, Mysql, Patroni, Postgres, Tests, Upgrade,
+};
 
 /// The MySQL of the tests. Debian's stable release has none. `tests/kit/src/mariadb/dialect.rs`
 /// looks for this version.
@@ -14,6 +16,8 @@ const MYSQL: Package = Package::Apart("mysql=9.6.0");
 
 /// The newest PostgreSQL of the tests. `tests/kit/src/postgres` looks for this version.
 const POSTGRES: Package = Package::Apart("postgresql=18.6");
+/// The newest Consul that conda-forge has. `benches/discovery` looks for this version.
+const CONSUL: Package = Package::Apart("consul=1.7.3");
 /// With the libraries through which Patroni reaches etcd and PostgreSQL.
 const PATRONI: Package = Package::Pip("patroni[etcd3,psycopg2-binary]==4.1.6");
 
@@ -38,6 +42,8 @@ pub enum Need {
     Patroni,
     /// `cargo xtask bench etcd` and `cargo xtask bench singleton`.
     Etcd,
+    /// `cargo xtask bench discovery`. Installing it needs micromamba.
+    Consul,
     /// `cargo xtask bench copies`.
     Copies,
 }
@@ -131,6 +137,13 @@ const PACKAGES: &[(Package, &str, &[Need])] = &[
     (Package::Npm("@eslint/js@10.0.1"),           "eslint",   &[Tests]),
     (Package::Npm("globals@17.16.0"),             "eslint",   &[Tests]),
     (Package::Npm("typescript@7.1.2"),            "eslint",   &[Tests]),
+    (Package::Pip("py-consul==1.9.0"),            "python3",  &[Tests]),
+    // `tests/cluster/discovery/balancers.rs` looks for these versions.
+    (Package::Apart("nginx=1.31.1"),              "nginx",    &[Tests]),
+    (Package::Apart("traefik=3.7.1"),             "traefik",  &[Tests]),
+    // Debian builds its Prometheus without `consul_sd`.
+    (Package::Apart("prometheus=2.34.0"),         "prometheus-2", &[Tests]),
+    (CONSUL,                                      "consul",   &[Consul]),
     (MYSQL,                                       "mysqld",   &[Mysql]),
     (POSTGRES,                                    "postgresql-18", &[Postgres]),
     (PATRONI,                                     "patroni",  &[Tests, Patroni]),

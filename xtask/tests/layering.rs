@@ -208,6 +208,7 @@ const OWNED: &[(&str, &[&str])] = &[
     (
         "tonic",
         &[
+            "agent",
             "proto",
             "server",
             "client",

@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use tenure_core::failover::vouching::Trust;
 use tenure_core::records::{
-    Assignment, Automation, BarrierKind, Health, Instance, InstanceRole, Lifecycle, NodeRecord,
-    PinKind, Policy, Scope,
+    Assignment, Automation, BarrierKind, Instance, InstanceRole, NodeRecord, Policy, Scope,
 };
-use tenure_core::state::{Key, Record};
+use tenure_core::state::{Key, Record, Routing, RoutingRecords as _, Usage};
 use tenure_core::values::{Endpoint, Epoch, Era, NodeName, ServiceName};
 
 use super::claim::{Claim, Witness};
@@ -260,35 +259,28 @@ impl View<'_> {
     }
 
     fn to_nearest(&self, role: InstanceRole, own: &NodeName) -> Routes {
-        let assignment = self.assignment().filter(|_| role == InstanceRole::Replica);
-        let primary = assignment.and_then(|assignment| Some(assignment.primary?.node));
+        let primary = self
+            .assignment()
+            .and_then(|assignment| Some(assignment.primary?.node));
         let mut nodes = self.records.values().filter_map(node_of);
         let zone = nodes
             .find(|node| node.name == *own && node.is_present())
             .and_then(|node| node.zone.as_ref());
         let mut routes = Routes::to(vec![Vec::new(); 4]);
-        for instance in self.instances() {
-            let Some(node) = self
-                .records
-                .get(&Key::Node(instance.node))
-                .and_then(node_of)
-            else {
+        let mut is_any_healthy = false;
+        for (instance, usage) in Routing::of(self.records, self.service).all() {
+            let Some(node) = self.records.node(instance.node) else {
                 continue;
             };
-            let serves = instance.report.health.serves()
-                && instance.reported_in == node.incarnation
-                && !instance.report.facts.lags
-                && assignment.is_none_or(|assignment| {
-                    assignment.in_sync.contains(&node.id) || is_reader(assignment, instance)
-                });
             let is_primary = primary == Some(node.id);
+            let is_healthy = is_primary || usage == Usage::Serves;
             // A peer that stops in order first finishes the requests that it has.
-            let is_stopping =
-                role == InstanceRole::Peer && instance.report.health == Health::Starting;
-            if serves || is_primary || is_stopping {
+            let is_stopping = role == InstanceRole::Peer && usage == Usage::NotReady;
+            if is_healthy || is_stopping || usage == Usage::Drained {
                 routes.kept.insert(instance.endpoint.clone());
             }
-            let group = match serves && self.takes_load(node) {
+            is_any_healthy |= is_healthy;
+            let group = match usage.takes_requests() {
                 // Reads must go on when no replica is left.
                 _ if is_primary => 3,
                 false => continue,
@@ -299,57 +291,21 @@ impl View<'_> {
             routes.groups[group].push(instance.endpoint.clone());
         }
         routes.groups.retain(|group| !group.is_empty());
-        if routes.groups.is_empty() {
-            // No instance is known to serve, but perhaps only the agents have failed. So try all
-            // that take load, and keep the open connections.
-            let node = |instance: &Instance| {
-                self.records
-                    .get(&Key::Node(instance.node))
-                    .and_then(node_of)
-            };
-            let all = self.instances().filter(|instance| {
-                role == InstanceRole::Peer
-                    && node(instance).is_some_and(|node| self.takes_load(node))
-            });
-            let all: Vec<Endpoint> = all.map(|instance| instance.endpoint.clone()).collect();
-            routes.groups.extend((!all.is_empty()).then_some(all));
-            routes.kept = self
-                .instances()
-                .map(|instance| instance.endpoint.clone())
-                .collect();
+        if !is_any_healthy {
+            // A client whose connection was reset would find nothing better.
+            let all = self.instances().map(|instance| instance.endpoint.clone());
+            routes.kept = all.collect();
         }
         routes
     }
 
-    fn takes_load(&self, node: &NodeRecord) -> bool {
-        let pin = self.records.get(&Key::Pin(node.id));
-        let is_down = matches!(pin, Some(Record::Pin(pin)) if pin.kind == PinKind::Down);
-        node.lifecycle == Lifecycle::Active && node.weight > 0 && !is_down
-    }
-
     fn assignment(&self) -> Option<&Assignment> {
-        let key = Key::Assignment(self.service.clone());
-        let Record::Assignment(assignment) = self.records.get(&key)? else {
-            return None;
-        };
-        Some(assignment)
+        self.records.assignment_of(self.service)
     }
 
     pub(super) fn instances(&self) -> impl Iterator<Item = &Instance> {
-        self.records.values().filter_map(|record| {
-            let Record::Instance(instance) = record else {
-                return None;
-            };
-            Some(&**instance)
-        })
+        self.records.instances_of(self.service)
     }
-}
-
-/// Whether an instance follows the primary although the assignment does not name it.
-fn is_reader(assignment: &Assignment, instance: &Instance) -> bool {
-    instance.report.facts.ack_control == Some(tenure_core::records::AckControl::PerReplica)
-        && (instance.preference == 0 || instance.report.facts.opt_out.is_some())
-        && instance.report.role == Some((InstanceRole::Replica, assignment.epoch))
 }
 
 fn node_of(record: &Record) -> Option<&NodeRecord> {

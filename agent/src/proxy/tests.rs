@@ -595,6 +595,7 @@ fn the_nearest_healthy_peers_come_first_and_take_turns() {
             created: Revision(1),
             modified: Revision(1),
             replaced: None,
+            proxies: None,
         }));
         let instance = Record::Instance(Arc::new(Instance {
             service: service.clone(),
@@ -635,7 +636,7 @@ fn the_nearest_healthy_peers_come_first_and_take_turns() {
     let tried = Vec::from_iter(routes.targets(0).map(Endpoint::as_str));
     assert_eq!(
         tried,
-        ["h:1", "h:2", "h:3", "h:4", "h:5"],
+        ["h:4", "h:2", "h:3", "h:5", "h:1"],
         "none is known to serve"
     );
 }

@@ -185,6 +185,7 @@ pub(super) async fn what_if(args: WhatIfArgs, context: &Context) -> Result<Exit,
     };
     let serves = |forecast: &ForecastView| {
         forecast.blocker.is_none()
+            && forecast.lost_proxies.is_none()
             && forecast
                 .spread
                 .as_ref()
@@ -196,7 +197,9 @@ pub(super) async fn what_if(args: WhatIfArgs, context: &Context) -> Result<Exit,
 /// What the loss of `lost` would do to each service. `unmoved` is the text if no primary is hit.
 fn outcomes(out: Out, all: &[ForecastView], lost: &str, unmoved: &str, verbose: bool) -> String {
     let (primaries, others) =
-        all.split_at(all.partition_point(|forecast| forecast.spread.is_none()));
+        all.split_at(all.partition_point(|forecast| {
+            forecast.spread.is_none() && forecast.lost_proxies.is_none()
+        }));
     let moves = match primaries.is_empty() {
         true => escape(unmoved),
         false => forecasts(out, primaries, verbose),
@@ -208,7 +211,15 @@ fn outcomes(out: Out, all: &[ForecastView], lost: &str, unmoved: &str, verbose: 
             forecast.service
         )))
     });
-    Vec::from_iter([moves].into_iter().chain(left)).join("\n\n")
+    let unreachable = others.iter().filter_map(|forecast| {
+        let addresses = tenure_core::values::grammar::listed(forecast.lost_proxies.as_ref()?);
+        Some(out.paragraph(&format!(
+            "{} without {lost}: clients could no longer connect to {addresses}, and no other proxy works. Run a \
+             proxy on another machine too.",
+            forecast.service
+        )))
+    });
+    Vec::from_iter([moves].into_iter().chain(left).chain(unreachable)).join("\n\n")
 }
 
 fn forecasts(out: Out, all: &[ForecastView], verbose: bool) -> String {

@@ -31,7 +31,8 @@ During a pause, Tenure does not fail over or repair by itself, but commands such
 failover` still work. A paused node keeps its primaries, and gets no new ones.
 
 A pause lasts until `tenure resume`, or until it expires by the clock of Tenure's leader. A new
-pause replaces the old one. `tenure status` lists the pauses.
+pause replaces the old one, unless that lasts longer and has another reason: it may be a colleague's.
+`tenure status` lists the pauses.
 
 Example:
   tenure pause redis-server --for 1h --reason 'network is being rewired'

@@ -202,6 +202,7 @@ fn timeline(view: &ReceiptView) -> Vec<String> {
     let step = |(phase, at): (&Phase, &Millis)| {
         let what = match phase {
             Phase::Detected => "Tenure decides to move the primary".to_owned(),
+            Phase::Unblocked => "the failover is no longer blocked".to_owned(),
             Phase::Fenced if is_confirmed(&account.fence) => format!("{old} is fenced"),
             Phase::Fenced => format!("{old} counts as fenced"),
             Phase::Surveyed => "the candidates have reported their positions".to_owned(),
@@ -255,6 +256,7 @@ mod tests {
                 created: Revision(id),
                 modified: Revision(id),
                 replaced: None,
+                proxies: None,
             })));
         }
         state

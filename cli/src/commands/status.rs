@@ -180,6 +180,7 @@ fn served_by(summary: &ServiceSummary) -> String {
 fn addresses(summary: &ServiceSummary) -> String {
     match summary.addresses.as_slice() {
         [] => "-".to_owned(),
+        [only] if summary.is_direct => format!("{only} (no proxy)"),
         [only] => only.clone(),
         [first, ..] => format!("{first}, ..."),
     }
@@ -207,7 +208,14 @@ fn survival(summary: &ServiceSummary) -> String {
         (Survival::Yes, Some(successor)) => format!("yes, {successor} takes over"),
         (Survival::Yes, None) => "yes".to_owned(),
         (Survival::NeedsAllServers, _) => "only if no server fails".to_owned(),
-        (Survival::No, _) if summary.state == ServingState::Failing => "-".to_owned(),
+        (Survival::No, _)
+            if matches!(
+                summary.state,
+                ServingState::Failing | ServingState::Unreachable
+            ) =>
+        {
+            "-".to_owned()
+        }
         (Survival::No, _) => "no".to_owned(),
         (Survival::Unknown, _) => "unknown".to_owned(),
     }

@@ -11,9 +11,9 @@ use clap::Args;
 use std::collections::BTreeSet;
 use tenure_client::{
     WatchEvent,
-    ops::{ChangeKind, NamedRecord, WatchLine},
+    ops::{ChangeKind, WatchLine, Watched},
 };
-use tenure_core::state::{Event, Filter, Key, Record, RecordKind, State};
+use tenure_core::state::{Event, Filter, Key, Record, RecordKind};
 use tenure_core::values::{Revision, ServiceName};
 
 /// The services to watch.
@@ -33,7 +33,7 @@ pub struct WatchArgs {
 
 /// The state as the watch has reported it so far.
 struct WatchedState {
-    state: State,
+    records: Watched,
     is_first: bool,
     services: Vec<ServiceName>,
     out: Out,
@@ -42,7 +42,7 @@ struct WatchedState {
 pub(super) async fn run(args: WatchArgs, context: &Context) -> Result<Exit, CommandError> {
     let mut watch = context.ops().await?.client().watch(&filter(&args.services));
     let mut picture = WatchedState {
-        state: State::default(),
+        records: Watched::default(),
         is_first: true,
         services: args.services,
         out: context.out,
@@ -51,8 +51,7 @@ pub(super) async fn run(args: WatchArgs, context: &Context) -> Result<Exit, Comm
         match watch.next().await? {
             WatchEvent::Snapshot { revision, records } => picture.replace(revision, records)?,
             WatchEvent::Changes { revision, events } => {
-                let changes = events.into_iter().map(|Event { key, after }| (key, after));
-                picture.change(revision, ChangeKind::Changed, changes.collect())?;
+                picture.change(revision, ChangeKind::Changed, events)?;
             }
             WatchEvent::Progress { .. } => {}
             WatchEvent::Compacted { oldest } => {
@@ -70,13 +69,14 @@ pub(super) async fn run(args: WatchArgs, context: &Context) -> Result<Exit, Comm
     }
 }
 
-/// Always includes all nodes, because the lines print their names.
+/// Always includes all nodes and pins, because the lines depend on them.
 fn filter(services: &[ServiceName]) -> Filter {
     let kinds = [
         RecordKind::Node,
         RecordKind::Service,
         RecordKind::Assignment,
         RecordKind::Instance,
+        RecordKind::Pin,
         RecordKind::Pause,
     ];
     Filter {
@@ -97,13 +97,14 @@ impl WatchedState {
             false => ChangeKind::Changed,
         };
         let present: BTreeSet<Key> = records.iter().map(Record::key).collect();
-        let gone = self.state.records().map(|record| record.key());
+        let gone = self.records.state().records().map(|record| record.key());
         let gone: Vec<Key> = gone.filter(|key| !present.contains(key)).collect();
         let changes = records
             .into_iter()
             .map(|record| (record.key(), Some(record)));
         let changes = changes
             .chain(gone.into_iter().map(|key| (key, None)))
+            .map(|(key, after)| Event { key, after })
             .collect();
         self.change(revision, what, changes)
     }
@@ -114,36 +115,39 @@ impl WatchedState {
         &mut self,
         revision: Revision,
         what: ChangeKind,
-        changes: Vec<(Key, Option<Record>)>,
+        mut changes: Vec<Event>,
     ) -> Result<(), CommandError> {
-        let mut message = Vec::new();
-        for (key, after) in changes {
-            let before = self.state.get(&key);
-            if before == after {
-                continue;
-            }
-            // The name must be read before the record is removed.
-            let name = NamedRecord::of(&self.state, &key).map(|record| record.key);
-            match &after {
-                Some(record) => self.state.put(record.clone()),
-                None => self.state.delete(&key),
-            }
-            message.push((key, name, before, after));
+        changes.retain(|change| self.records.state().get(&change.key) != change.after);
+        // The name must be read before the record is removed.
+        let earlier = |key: &Key| {
+            let name = self.records.named(key).map(|record| record.key);
+            (key.clone(), name, self.records.state().get(key))
+        };
+        let mut message = Vec::from_iter(changes.iter().map(|change| earlier(&change.key)));
+        let mut rerouted = self.records.apply(changes).rerouted;
+        for (key, ..) in &message {
+            rerouted.remove(key);
         }
-        for (key, name, before, after) in message {
-            let named = NamedRecord::of(&self.state, &key).filter(|_| self.is_reported(what, &key));
-            let Some((mut named, name)) = named.zip(name) else {
+        message.extend(rerouted.into_iter().map(|key| (key, None, None)));
+        for (key, name, before) in message {
+            let named = self
+                .records
+                .named(&key)
+                .filter(|_| self.is_reported(what, &key));
+            let Some(mut named) = named else {
                 continue;
             };
-            let what = if after.is_some() {
+            let what = if named.record.is_some() {
                 what
             } else {
+                named.key = name.unwrap_or(named.key);
                 ChangeKind::Removed
             };
-            if after.is_none() {
-                named.key = name;
-            }
-            let text = escape(&wording::sentence(&self.state, &named, before.as_ref()));
+            let text = escape(&wording::sentence(
+                self.records.state(),
+                &named,
+                before.as_ref(),
+            ));
             let line = WatchLine {
                 revision,
                 what,

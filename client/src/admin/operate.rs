@@ -235,7 +235,18 @@ impl Admin {
     /// # Errors
     /// As for [`Admin::explain`].
     pub async fn hearing(&self) -> Result<(Header, Vec<Hearing>), Error> {
-        let wire = call::ask(&self.shared, &self.question(), v1::HearingRequest {}).await?;
+        self.hearing_of(None).await
+    }
+
+    /// With a node, the leader may leave the others out.
+    pub(crate) async fn hearing_of(
+        &self,
+        node: Option<&NodeRef>,
+    ) -> Result<(Header, Vec<Hearing>), Error> {
+        let request = v1::HearingRequest {
+            node: node.map(Into::into),
+        };
+        let wire = call::ask(&self.shared, &self.question(), request).await?;
         let header = Header::from_wire(wire.header)?;
         Ok((header, all_parsed("nodes", wire.nodes)?))
     }

@@ -4,7 +4,7 @@
 //! choices avoid that and spread the load nearly as evenly (Mitzenmacher, "The Power of Two Choices
 //! in Randomized Load Balancing", 1996).
 
-use super::{peer_stats::PeerStats, usable::Peer};
+use super::{peer::Peer, peer_stats::PeerStats};
 use std::{sync::Arc, time::Instant};
 use tenure_core::values::Zone;
 

@@ -1,8 +1,8 @@
 //! Spreads requests over the peers of a service.
 
 mod choice;
+mod peer;
 mod peer_stats;
-mod usable;
 
 use crate::{
     Client, Error,
@@ -10,6 +10,7 @@ use crate::{
     watch::{Freshness, Pair, Records, watch_service},
 };
 use parking_lot::Mutex;
+use peer::{Peer, usable};
 use peer_stats::{Ejection, PeerStats};
 use std::{
     sync::Arc,
@@ -19,7 +20,6 @@ use tenure_core::records::ServiceKind;
 use tenure_core::state::RecordKind;
 use tenure_core::values::{Endpoint, NodeId, ServiceName, Zone};
 use tokio::task::JoinHandle;
-use usable::{Peer, usable};
 
 /// How to choose peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,9 +57,9 @@ type Peers = Arc<[(Peer, Arc<PeerStats>)]>;
 /// loaded one. The load of a peer is the caller's own open requests plus the `load` that the peer
 /// reports.
 ///
-/// Some peers are left out: those that do not serve, those whose node is not active or is pinned
-/// down, and those that are ejected after failures. It watches in the background until it is
-/// dropped.
+/// It chooses among the peers that take requests, as [`Routing`](tenure_core::state::Routing)
+/// defines them, less those that are ejected after failures. It watches in the background until it
+/// is dropped.
 pub struct Balance {
     shared: Arc<Shared>,
     zone: Option<Zone>,
@@ -135,13 +135,14 @@ impl Balance {
             return Err(Error::Invalid(why.to_owned()));
         }
         let kinds = [RecordKind::Instance, RecordKind::Node, RecordKind::Pin];
-        let (pair, first) = watch_service(client, service, ServiceKind::Peers, &kinds).await?;
+        let (pair, first) =
+            watch_service(client, service.clone(), ServiceKind::Peers, &kinds).await?;
         let peers = Arc::new(Mutex::new(Peers::default()));
-        show(&peers, &first);
+        show(&peers, &first, &service);
         let freshness = pair.freshness();
         let shown = peers.clone();
         let task = tokio::spawn(async move {
-            let error = follow(pair, &shown).await;
+            let error = follow(pair, &shown, &service).await;
             tracing::warn!(%error, "stopped watching the service's peers, so their list is no longer updated. Fix the \
                 error, then restart this program");
         });
@@ -201,7 +202,7 @@ impl Balance {
 
 /// Replaces the list of peers. A peer keeps its record of requests and failures as long as its
 /// address stays the same.
-fn show(shown: &Mutex<Peers>, records: &Records) {
+fn show(shown: &Mutex<Peers>, records: &Records, service: &ServiceName) {
     let mut shown = shown.lock();
     let stats = |peer: &Peer| {
         let is_it = |(old, _): &&(Peer, Arc<PeerStats>)| {
@@ -210,7 +211,7 @@ fn show(shown: &Mutex<Peers>, records: &Records) {
         let known = shown.iter().find(is_it);
         known.map_or_else(Arc::default, |(_, stats)| stats.clone())
     };
-    let peers = usable(records).into_iter();
+    let peers = usable(records, service).into_iter();
     let peers: Vec<(Peer, Arc<PeerStats>)> = peers
         .map(|peer| {
             let stats = stats(&peer);
@@ -220,10 +221,10 @@ fn show(shown: &Mutex<Peers>, records: &Records) {
     *shown = peers.into();
 }
 
-async fn follow(mut pair: Pair, shown: &Mutex<Peers>) -> Error {
+async fn follow(mut pair: Pair, shown: &Mutex<Peers>, service: &ServiceName) -> Error {
     loop {
         match pair.next().await {
-            Ok(cache) => show(shown, cache),
+            Ok(cache) => show(shown, cache, service),
             Err(error) => return error,
         }
     }

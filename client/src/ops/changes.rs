@@ -40,6 +40,16 @@ pub struct DoneView {
 }
 
 impl DoneView {
+    /// The answer if the wanted state has held since `revision`.
+    pub fn unchanged(what: impl ToString, revision: Revision) -> Self {
+        Self {
+            what: what.to_string(),
+            revision,
+            node: None,
+            epoch: None,
+        }
+    }
+
     /// The answer of the cluster, with `what` in words.
     pub fn new(what: impl ToString, done: Done) -> Self {
         let mut view = Self {
@@ -125,8 +135,7 @@ struct PauseTarget {
     scope: Scope,
     /// The scope by its name.
     subject: Subject,
-    /// The revision of the scope's pause. None if it is not paused.
-    paused_at: Option<Revision>,
+    pause: Option<std::sync::Arc<tenure_core::records::Pause>>,
 }
 
 /// What a pause covers.
@@ -583,7 +592,8 @@ impl Ops {
         end.timestamp(admin.raft_status(crate::Target::Id(leader)).await?.clock)
     }
 
-    /// Pauses automatic failover and repair. The new pause replaces an old one of the same scope.
+    /// Pauses automatic failover and repair. The new pause replaces an old one of the same scope,
+    /// unless that lasts longer and has another reason. With `expected` it replaces any.
     pub async fn pause(
         &self,
         of: &Scoped,
@@ -593,14 +603,23 @@ impl Ops {
     ) -> Result<DoneView, Error> {
         let until = self.end_time(end).await?;
         let target = self.pause_target(of).await?;
-        let what = format!(
-            "Automatic failover and repair are paused for {} {}.",
-            target.subject,
-            grammar::until(until)
-        );
+        let (subject, ends) = (&target.subject, grammar::until(until));
+        let mut what = format!("Automatic failover and repair are paused for {subject} {ends}.");
+        if let Some(old) = target.pause.as_ref().filter(|old| old.reason != reason) {
+            let old_one = format!("{} (\"{}\")", grammar::until(old.until), old.reason);
+            let is_longer = until.is_some_and(|until| old.until.is_none_or(|old| old > until));
+            if is_longer && expected.is_none() {
+                let what = format!(
+                    "Automatic failover and repair are paused for {subject} already, {old_one}. That pause lasts \
+                     longer, so it stays. To shorten it, run `tenure resume` first."
+                );
+                return Ok(DoneView::unchanged(what, old.modified));
+            }
+            what += &format!(" This replaces the pause {old_one}.");
+        }
         let command = Command::SetPause {
             scope: target.scope,
-            expected: expected.or(target.paused_at),
+            expected: expected.or(target.pause.map(|pause| pause.modified)),
             until,
             reason,
         };
@@ -611,14 +630,14 @@ impl Ops {
     pub async fn resume(&self, of: &Scoped, expected: Option<Revision>) -> Result<DoneView, Error> {
         let target = self.pause_target(of).await?;
         let subject = target.subject;
-        let Some(paused_at) = target.paused_at else {
+        let Some(pause) = target.pause else {
             return Err(not_found(format!(
                 "{subject} has no pause to end. Run `tenure cluster show` to see all pauses"
             )));
         };
         let command = Command::RemovePause {
             scope: target.scope,
-            expected: expected.unwrap_or(paused_at),
+            expected: expected.unwrap_or(pause.modified),
         };
         let what = format!("The pause of automatic failover and repair for {subject} has ended.");
         self.execute(what, command).await
@@ -638,7 +657,7 @@ impl Ops {
         };
         Ok(PauseTarget {
             subject: Subject::of_scope(&state, &scope),
-            paused_at: state.pauses().get(&scope).map(|pause| pause.modified),
+            pause: state.pauses().get(&scope).cloned(),
             scope,
         })
     }

@@ -103,10 +103,27 @@ pub struct ForecastView {
     pub facts: Vec<Worded<Fact>>,
     /// Only a service without a primary has this. It has nothing of the above.
     pub spread: Option<SpreadView>,
+    /// The addresses of the service's last working proxies, which its clients would lose. Such a
+    /// forecast has nothing of the above, and follows any other of its service.
+    pub lost_proxies: Option<Vec<String>>,
 }
 
 impl ForecastView {
     pub(super) fn of_spread(service: ServiceName, spread: SpreadView) -> Self {
+        Self {
+            spread: Some(spread),
+            ..Self::without_move(service)
+        }
+    }
+
+    pub(super) fn of_last_proxies(service: ServiceName, addresses: Vec<String>) -> Self {
+        Self {
+            lost_proxies: Some(addresses),
+            ..Self::without_move(service)
+        }
+    }
+
+    fn without_move(service: ServiceName) -> Self {
         Self {
             service,
             takes_over: None,
@@ -115,7 +132,8 @@ impl ForecastView {
             outage_least_ms: None,
             outage_most_ms: None,
             facts: Vec::new(),
-            spread: Some(spread),
+            spread: None,
+            lost_proxies: None,
         }
     }
 
@@ -135,6 +153,7 @@ impl ForecastView {
             outage_most_ms: forecast.outage_ms.map(|(_, most)| most),
             facts: forecast.facts.into_iter().map(Worded::new).collect(),
             spread: None,
+            lost_proxies: None,
         }
     }
 }
@@ -189,6 +208,8 @@ pub struct ReceiptView {
     /// Whether an operator has reviewed the change, and the writes that the old primary came
     /// back with.
     pub reviewed: bool,
+    /// Whether the change waits for an operator's review.
+    pub is_open: bool,
     /// What became of the writes that `completeness` does not cover. Null if it covers all.
     pub other_writes: Option<String>,
     /// How the old primary returned; null until it has returned.
@@ -251,6 +272,8 @@ pub struct CandidateView {
 #[non_exhaustive]
 pub struct TimelineView {
     pub detected_ms: Option<Millis>,
+    /// Null unless the failover was blocked after its detection.
+    pub unblocked_ms: Option<Millis>,
     pub fenced_ms: Option<Millis>,
     pub surveyed_ms: Option<Millis>,
     pub committed_ms: Option<Millis>,
@@ -293,6 +316,7 @@ impl ReceiptView {
             considered: considered.collect(),
             timeline: TimelineView {
                 detected_ms: at(Phase::Detected),
+                unblocked_ms: at(Phase::Unblocked),
                 fenced_ms: at(Phase::Fenced),
                 surveyed_ms: at(Phase::Surveyed),
                 committed_ms: at(Phase::Committed),
@@ -300,6 +324,7 @@ impl ReceiptView {
             },
             stamp_ms: record.stamp,
             reviewed: record.reviewed && !record.amended,
+            is_open: record.is_open(),
             other_writes: record.other_writes(),
             returned: record.returned.clone().map(|returned| ReturnedView {
                 sentence: returned.to_string(),

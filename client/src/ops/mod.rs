@@ -34,6 +34,7 @@ pub mod topology;
 mod upgrade;
 pub mod values;
 mod verify;
+mod watched;
 
 pub use balance::{BalanceView, LoadView, MoveView};
 pub use changes::{
@@ -56,6 +57,7 @@ pub use status::{
 pub use stopping::StopView;
 pub use upgrade::{VersionView, VersionsView};
 pub use verify::{VerifiedReplica, VerifyView};
+pub use watched::{Touched, Watched};
 
 use crate::{
     Client, Consistency, Error, Refusal, Target, access::Entry, admin::HEALTH_WITHIN, names,
@@ -64,9 +66,9 @@ use status::DigestError;
 use std::{collections::BTreeSet, time::Duration};
 use tenure_core::failover::controller::Hearing;
 use tenure_core::health::zones::QuorumForecast;
-use tenure_core::health::{Forecast, Problem, Severity};
+use tenure_core::health::{Forecast, Problem, Severity, way_in};
 use tenure_core::records::{HistoryEntry, NodeRecord, NodeRef, Phase, Service};
-use tenure_core::state::{Filter, Record, RecordKind, State};
+use tenure_core::state::{Filter, Record, RecordKind, Routing, State};
 use tenure_core::values::limits::RECEIPTS_PER_SERVICE_MAX;
 use tenure_core::values::{Endpoint, Epoch, NodeId, ServerId, ServiceName, Zone, grammar};
 use tokio::time::{Instant, sleep, timeout};
@@ -85,6 +87,7 @@ const OF_SERVICES: &[RecordKind] = &[
     RecordKind::Service,
     RecordKind::Assignment,
     RecordKind::Instance,
+    RecordKind::Pin,
 ];
 
 /// Which nodes [`Ops::nodes`] lists.
@@ -144,10 +147,13 @@ impl Ops {
             kinds: kinds.iter().copied().collect(),
             services: services.iter().cloned().collect(),
         };
-        let listed = self
-            .client
-            .discovery()
-            .list(&filter, self.consistency)
+        self.state_around(&filter, None).await
+    }
+
+    async fn state_around(&self, filter: &Filter, node: Option<&NodeRef>) -> Result<State, Error> {
+        let discovery = self.client.discovery();
+        let listed = discovery
+            .list_around(filter, node, self.consistency)
             .await?;
         let mut state = State::default();
         for record in listed.records {
@@ -180,6 +186,9 @@ impl Ops {
         for node in found.nodes {
             state.put(Record::Node(node.into()));
         }
+        for pin in found.pins {
+            state.put(Record::Pin(pin.into()));
+        }
         state.put(Record::Service(found.service.into()));
         if let Some(assignment) = found.assignment {
             state.put(Record::Assignment(assignment.into()));
@@ -198,6 +207,9 @@ impl Ops {
 
     async fn cluster_status(&self) -> Result<crate::ClusterStatus, Error> {
         let admin = self.client.admin();
+        if self.consistency != Consistency::Linearizable {
+            return admin.status(self.consistency).await;
+        }
         // A server that is cut off would report a lost quorum while the others have one. So look
         // for a leader first.
         let within = LEADER_WITHIN.max(self.client.shared().options.attempt);
@@ -275,9 +287,10 @@ impl Ops {
     }
 
     /// What the leader would decide for each primary on a node, if that node were lost now. The
-    /// node's services without a primary follow, each with what would be left of it.
+    /// node's services without a primary follow, each with what would be left of it, and then
+    /// the services that would lose their last proxy.
     pub async fn what_if_lost(&self, node: &NodeRef) -> Result<Vec<ForecastView>, Error> {
-        let state = self.state(&[RecordKind::Node], &[]).await?;
+        let state = self.state(OF_SERVICES, &[]).await?;
         let node = find_node(&state, node)?.id;
         let (_, forecasts) = self.client.admin().what_if_lost(&node.into()).await?;
         self.forecast_views(&state, forecasts, &[node].into()).await
@@ -318,6 +331,14 @@ impl Ops {
         }
         for found in spread::spreads(self, None, lost).await? {
             views.push(ForecastView::of_spread(found.service, found.spread));
+        }
+        let mut nodes = lost.iter().filter_map(|node| state.nodes().get(node));
+        if nodes.any(|node| node.proxies.is_some()) {
+            let findings = self.status().await?.plain_findings();
+            for (service, ways_in) in way_in::lost_with(state, &findings, lost) {
+                let addresses = ways_in.into_iter().map(|way| way.address);
+                views.push(ForecastView::of_last_proxies(service, addresses.collect()));
+            }
         }
         Ok(views)
     }
@@ -414,9 +435,9 @@ impl Ops {
         let state = self.service_state(name).await?;
         Ok(ServiceDetail {
             service: ListedService::new(&state, find_service(&state, name)?),
-            instances: state
-                .instances(name)
-                .map(|instance| InstanceView::new(&state, instance))
+            instances: Routing::of(&state, name)
+                .all()
+                .map(|(instance, usage)| InstanceView::new(&state, instance, usage))
                 .collect(),
         })
     }
@@ -424,7 +445,7 @@ impl Ops {
     /// The nodes, by number.
     pub async fn nodes(&self, which: WhichNodes) -> Result<Vec<NodeView>, Error> {
         let state = self.state(&[RecordKind::Node, RecordKind::Pin], &[]);
-        let (state, heard) = tokio::try_join!(state, self.hearing())?;
+        let (state, heard) = tokio::try_join!(state, self.hearing(None))?;
         let mut views = Vec::new();
         for node in state.nodes().values() {
             if node.is_present() || which == WhichNodes::PresentAndRemoved {
@@ -436,8 +457,12 @@ impl Ops {
 
     /// One node with its instances.
     pub async fn node(&self, node: &NodeRef) -> Result<NodeDetail, Error> {
-        let kinds = [OF_SERVICES, &[RecordKind::Pin]].concat();
-        let (state, heard) = tokio::try_join!(self.state(&kinds, &[]), self.hearing())?;
+        let filter = Filter {
+            kinds: OF_SERVICES.iter().copied().collect(),
+            ..Filter::default()
+        };
+        let state = self.state_around(&filter, Some(node));
+        let (state, heard) = tokio::try_join!(state, self.hearing(Some(node)))?;
         let node = find_node(&state, node)?;
         let instances = state
             .services_on(node.id)
@@ -445,7 +470,10 @@ impl Ops {
         Ok(NodeDetail {
             node: NodeView::new(&state, node, &heard),
             instances: instances
-                .map(|instance| InstanceView::new(&state, instance))
+                .map(|instance| {
+                    let usage = Routing::of(&state, &instance.service).usage(instance);
+                    InstanceView::new(&state, instance, usage)
+                })
                 .collect(),
         })
     }
@@ -478,11 +506,11 @@ impl Ops {
         Ok(topology::print(&self.state(OF_SERVICES, &[]).await?))
     }
 
-    async fn hearing(&self) -> Result<Vec<Hearing>, Error> {
+    async fn hearing(&self, node: Option<&NodeRef>) -> Result<Vec<Hearing>, Error> {
         if self.consistency != Consistency::Linearizable {
             return Ok(Vec::new());
         }
-        let (_, hearing) = self.client.admin().hearing().await?;
+        let (_, hearing) = self.client.admin().hearing_of(node).await?;
         Ok(hearing)
     }
 

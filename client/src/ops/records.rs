@@ -12,7 +12,7 @@ use tenure_core::records::{
     Assignment, Automation, Health, Instance, InstanceFacts, NodeRecord, Pause, Pin, Scope,
     ServerRecord, Service, Settings, Subject,
 };
-use tenure_core::state::{Key, Record, State};
+use tenure_core::state::{Key, Record, State, Usage};
 use tenure_core::values::{
     Attributes, Endpoint, Epoch, NodeId, Note, Position, Revision, ServiceName, Timestamp,
 };
@@ -218,6 +218,9 @@ pub struct InstanceView {
     /// unknown, starting, healthy, degraded, failing, or left after a clean exit. A report from an
     /// earlier incarnation of the node is unknown.
     pub health: String,
+    /// Whether clients are sent to it: as the primary, as a replica for reads, or as a peer. DNS,
+    /// the proxies and all other interfaces give the same answer.
+    pub takes_requests: bool,
     /// The role that the instance reports: primary, replica, peer or null.
     pub role: Option<String>,
     /// The epoch of the reported role.
@@ -232,7 +235,7 @@ pub struct InstanceView {
 }
 
 impl InstanceView {
-    pub(super) fn new(state: &State, instance: &Instance) -> Self {
+    pub(super) fn new(state: &State, instance: &Instance, usage: Usage) -> Self {
         let report = &instance.report;
         Self {
             service: instance.service.clone(),
@@ -246,6 +249,7 @@ impl InstanceView {
             } else {
                 state.health(instance).to_string()
             },
+            takes_requests: usage.takes_requests(),
             role: report.role.map(|(role, _)| role.to_string()),
             role_epoch: report.role.map(|(_, epoch)| epoch),
             position: report.position.clone(),
@@ -432,8 +436,8 @@ pub enum RecordView {
 
 impl NamedRecord {
     /// The record under a key, with names from the state. None for kinds that watchers do not get.
-    #[must_use]
-    pub fn of(state: &State, key: &Key) -> Option<Self> {
+    /// `usage` counts only for an instance.
+    pub(super) fn of(state: &State, key: &Key, usage: Usage) -> Option<Self> {
         let node = |id: &NodeId| node_name(state, *id);
         let (kind, name) = match key {
             Key::Settings => ("settings", key.to_string()),
@@ -460,7 +464,7 @@ impl NamedRecord {
         };
         let record = state
             .get(key)
-            .and_then(|record| RecordView::of(state, record));
+            .and_then(|record| RecordView::of(state, record, usage));
         Some(Self {
             kind,
             key: name,
@@ -470,7 +474,7 @@ impl NamedRecord {
 }
 
 impl RecordView {
-    fn of(state: &State, record: Record) -> Option<Self> {
+    fn of(state: &State, record: Record, usage: Usage) -> Option<Self> {
         Some(match record {
             Record::Settings(settings) => Self::Settings(settings),
             Record::Server(server) => Self::Server(server),
@@ -479,7 +483,9 @@ impl RecordView {
             Record::Assignment(assignment) => {
                 Self::Assignment(AssignmentView::new(state, &assignment))
             }
-            Record::Instance(instance) => Self::Instance(InstanceView::new(state, &instance)),
+            Record::Instance(instance) => {
+                Self::Instance(InstanceView::new(state, &instance, usage))
+            }
             Record::Pin(pin) => Self::Pin(PinView::new(state, &pin)),
             Record::Automation(automation) => Self::Automation(automation),
             Record::Pause(pause) => Self::Pause(PauseView::new(state, &pause)),

@@ -7,6 +7,7 @@ use std::fmt;
 use tenure_core::copies::{CopyState, ITEMS_PER_REQUEST_MAX};
 use tenure_core::health::stopping::serving_nodes;
 use tenure_core::records::{CopiesPolicy, Policy};
+use tenure_core::state::RoutingRecords as _;
 use tenure_core::values::grammar::{agreeing, counted, join};
 use tenure_core::values::{Millis, NodeId, ServiceName};
 

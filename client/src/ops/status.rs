@@ -46,7 +46,8 @@ pub struct StatusView {
 pub struct WithHealth<T> {
     #[serde(flatten)]
     pub answer: T,
-    /// Whether the service is seen to serve now. False also if that is unknown.
+    /// Whether the primary or the peers are seen to serve now. False also if that is unknown. A
+    /// fault of the proxies shows only in `status`.
     pub serving: bool,
     /// The severity of the worst finding.
     pub status: Severity,
@@ -110,7 +111,7 @@ impl<T> WithHealth<T> {
         Self {
             answer,
             serving: matches!(
-                ServingState::by(&findings),
+                ServingState::of_instances(&findings),
                 ServingState::Ok | ServingState::Moving
             ),
             status: Severity::worst(&findings),

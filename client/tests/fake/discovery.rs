@@ -47,6 +47,8 @@ impl Discovery for Server {
         let instances = || inner.state.instances(&name);
         let nodes = instances().filter_map(|one| inner.state.nodes().get(&one.node));
         Ok(Response::new(v1::ResolveResponse {
+            pins: Vec::new(),
+            takes_requests: Vec::new(),
             header: Some(inner.header(self.at)),
             service: Some(service.as_ref().into()),
             assignment: inner

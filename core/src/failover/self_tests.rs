@@ -1,5 +1,5 @@
 //! What an agent finds by trying the things that only a failure would use. Each heartbeat carries
-//! the latest results, and none of them is written to the log.
+//! the latest results, and the log keeps only where the proxies listen.
 //!
 //! | Test | Code |
 //! |---|---|
@@ -9,7 +9,7 @@
 //! | each proxy's way to the instances | `agent/src/proxy/connection/probe.rs` |
 //! | a synced write to the disk, which the servers make too | `host/src/disk_probe.rs` |
 
-use crate::records::InstanceRole;
+use crate::records::{InstanceRole, ProxyRecord};
 use crate::values::{Endpoint, Millis, NodeId, Note, ServiceName};
 
 /// The present results of an agent's tests.
@@ -79,4 +79,15 @@ pub struct ProxyStatus {
     pub version: Option<Note>,
     /// Whether that version is older than the agent's, so that a restart would upgrade it.
     pub is_outdated: bool,
+}
+
+impl ProxyStatus {
+    /// What the log keeps of the proxy.
+    pub(crate) fn record(&self) -> ProxyRecord {
+        ProxyRecord {
+            service: self.service.clone(),
+            role: self.role,
+            listen: self.listen.clone(),
+        }
+    }
 }

@@ -12,6 +12,7 @@ mod runbook;
 pub mod stopping;
 pub mod story;
 pub mod summary;
+pub mod way_in;
 pub mod wording;
 pub mod zones;
 

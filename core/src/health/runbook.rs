@@ -234,6 +234,7 @@ impl Problem {
             Self::InstancesDiffer { .. } => Code::InstancesDiffer,
             Self::PledgesFail { .. } | Self::NoPledges { .. } => Code::PledgesFailing,
             Self::ProxyFails { .. }
+            | Self::ProxyUnheard { .. }
             | Self::ProxyCutOff { .. }
             | Self::ProxyMissesReplica { .. } => Code::ProxyFailing,
             Self::AgentFails { .. } | Self::NoSession { .. } => Code::AgentError,
@@ -241,7 +242,9 @@ impl Problem {
             Self::ProxiesOutdated { .. } => Code::ProxiesOutdated,
             Self::DiskFails(_) | Self::NotDurable { .. } => Code::DiskFailing,
             Self::SuccessorLags { .. } | Self::ReplicaLags { .. } => Code::ReplicationLag,
-            Self::InstanceUnhealthy { .. } | Self::MoreInstances(_) => Code::InstanceUnhealthy,
+            Self::InstanceUnhealthy { .. } | Self::NotReported { .. } | Self::MoreInstances(_) => {
+                Code::InstanceUnhealthy
+            }
             Self::ObjectiveMissed { .. } => Code::ObjectiveMissed,
             Self::ModeUnsupported { .. } => Code::NoWriteAcks,
             Self::InstanceWarns { .. } => Code::InstanceWarning,

@@ -3,10 +3,12 @@
 
 use crate::failover::decision::NodeProblem;
 use crate::health::summary::Quorum;
+use crate::health::way_in::{self, WayIn};
 use crate::health::{Finding, Forecast, Problem, Severity};
 use crate::records::{
     Health, Instance, InstanceRole, Lifecycle, NodeRef, Policy, Service, Subject,
 };
+use crate::state::RoutingRecords as _;
 use crate::state::State;
 use crate::values::count;
 use crate::values::{NodeId, ServerId, ServiceName};
@@ -34,6 +36,8 @@ pub enum StopObstacle {
         unreadable: u64,
         unwritable: u64,
     },
+    /// The node has the last working proxy through which other machines reach a service.
+    LastProxy { service: ServiceName, node: NodeRef },
     /// Too few instances of a service would be left.
     TooFewInstances {
         service: ServiceName,
@@ -156,7 +160,22 @@ pub fn of_node(
         service: forecast.service.clone(),
         node: state.named(node),
     });
-    of_services.chain(blocked).collect()
+    let unreachable = way_in::lost_with(state, findings, &[node].into()).into_iter();
+    // Such a service loses nothing by the stop if that proxy is down already.
+    let is_reached = |service: &ServiceName| {
+        !findings.iter().any(|finding| {
+            finding.what.is_of_proxy()
+                && finding.subject == Subject::from(service)
+                && finding.what.node().map(NodeRef::from) == Some(state.named(node))
+        })
+    };
+    let unreachable = unreachable
+        .filter(|(service, lost)| is_reached(service) && !lost.iter().all(WayIn::is_local))
+        .map(|(service, _)| StopObstacle::LastProxy {
+            service,
+            node: state.named(node),
+        });
+    of_services.chain(blocked).chain(unreachable).collect()
 }
 
 fn of_service(

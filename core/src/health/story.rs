@@ -95,6 +95,8 @@ impl Problem {
         | Self::DataDiffer { node, .. }
         | Self::DataUnknown { node }
         | Self::PledgesFail { node, .. }
+        | Self::NotReported { node }
+        | Self::ProxyUnheard { node, .. }
         | Self::ProxyFails { node, .. }) = self
         else {
             return None;
@@ -265,7 +267,9 @@ impl Scene<'_> {
                 .or_else(|| self.fault_on(summary, node)),
             Problem::PledgesFail { node, .. }
             | Problem::ProxyMissesReplica { replica: node, .. } => self.fault_on(summary, node),
+            Problem::ProxyUnheard { node, .. } => self.absence(node),
             Problem::ProxyFails { node, .. } => outage()
+                .or_else(|| own(|what| matches!(what, Problem::TooFewPeers { .. })))
                 .or_else(|| broken_link_of(node))
                 .or_else(|| self.planned_work(node)),
             Problem::FailedOver {
@@ -308,6 +312,7 @@ fn is_dead(what: &Problem) -> bool {
     matches!(
         what,
         Problem::InstanceDown { .. }
+            | Problem::NotReported { .. }
             | Problem::InstanceUnhealthy {
                 health: Health::Failing,
                 ..

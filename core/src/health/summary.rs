@@ -5,11 +5,12 @@
 //! fills it in from its heartbeats. [`ServiceSummary::judge`] then takes back whatever the findings
 //! contradict, so a row is never more hopeful than the health.
 
+use crate::health::way_in::{self, WayIn};
 use crate::health::{Finding, Problem, Severity};
-use crate::records::{Policy, Service};
-use crate::state::State;
+use crate::records::{Instance, Policy, Service};
+use crate::state::{Routing, State, Usage};
 use crate::values::count;
-use crate::values::{NodeId, NodeName, ServiceName, Timestamp};
+use crate::values::{NodeName, ServiceName, Timestamp};
 use serde::Serialize;
 
 /// A summary names this many instances, and this many addresses.
@@ -33,6 +34,8 @@ pub struct ServiceSummary {
     /// The first 16 addresses to which clients can connect. These are the addresses of Tenure's
     /// proxies if there are any, and otherwise those of the instances that serve.
     pub addresses: Vec<String>,
+    /// Whether these are the ports of a database itself, because the service has no proxy.
+    pub is_direct: bool,
     /// What is left to fall back on.
     pub redundancy: Redundancy,
     /// Whether it would go on by itself if any one of its nodes were lost now.
@@ -57,6 +60,8 @@ pub enum ServingState {
     NotStarted,
     /// It does not serve.
     Failing,
+    /// Its instances serve, but the proxies to which its clients connect do not.
+    Unreachable,
     /// The evidence is old or missing.
     Unknown,
 }
@@ -140,23 +145,49 @@ impl ServiceSummary {
     pub fn recorded(state: &State, service: &Service) -> Self {
         let assignment = state.assignment(&service.name);
         let primary = assignment.and_then(|assignment| Some(assignment.primary?.node));
-        let duty = |node| match Some(node) == primary {
-            true => Duty::Primary,
-            false => Duty::Unknown,
+        let routing = Routing::of(state, &service.name);
+        let duty = |instance: &Instance| match routing.usage(instance) {
+            _ if Some(instance.node) == primary => Duty::Primary,
+            _ if assignment.is_some() => Duty::Unknown,
+            Usage::Primary | Usage::Serves | Usage::LastResort => Duty::Serving,
+            Usage::Drained => Duty::Drained,
+            Usage::NotReady => Duty::NotReady,
+            Usage::Failing => Duty::Failing,
+            Usage::Unknown => Duty::Unknown,
         };
-        Self::of_duties(state, service, duty)
+        let mut summary = Self::of_duties(state, service, duty);
+        summary.lead_through(way_in::recorded(state, &service.name));
+        // At this level the log lacks the proxies, so the database's own port would be a guess.
+        if summary.is_direct && !state.has_level(2) {
+            (summary.addresses, summary.is_direct) = (Vec::new(), false);
+        }
+        summary
+    }
+
+    /// Gives clients the addresses of these proxies, if there are any.
+    pub(crate) fn lead_through(&mut self, ways_in: impl IntoIterator<Item = WayIn>) {
+        let mut addresses = Vec::new();
+        for WayIn { address, .. } in ways_in {
+            // The proxies of many machines may all listen at the same address of loopback.
+            if addresses.len() < SUMMARY_NAMES_MAX && !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+        if !addresses.is_empty() {
+            (self.addresses, self.is_direct) = (addresses, false);
+        }
     }
 
     /// The summary of a service whose instances have these duties. It is not judged yet.
     pub(crate) fn of_duties(
         state: &State,
         service: &Service,
-        duty_of: impl Fn(NodeId) -> Duty,
+        duty_of: impl Fn(&Instance) -> Duty,
     ) -> Self {
         let present = state
             .instances(&service.name)
             .filter(|instance| !state.has_left(instance));
-        let mut all = Vec::from_iter(present.map(|instance| (duty_of(instance.node), instance)));
+        let mut all = Vec::from_iter(present.map(|instance| (duty_of(instance), instance)));
         let name_of = |node| state.nodes().get(&node).map(|node| &node.name);
         all.sort_by_key(|(duty, instance)| (*duty, name_of(instance.node)));
         let serving = || {
@@ -188,6 +219,7 @@ impl ServiceSummary {
             instances: named.take(SUMMARY_NAMES_MAX).collect(),
             serving: count(serving()),
             addresses: addresses.take(SUMMARY_NAMES_MAX).collect(),
+            is_direct: serving().any(|(_, instance)| instance.report.facts.is_database),
             redundancy: Redundancy {
                 unit,
                 have: None,
@@ -210,7 +242,10 @@ impl ServiceSummary {
         };
         // Peers go on without the servers, because a proxy then tries one after the other.
         let needs_servers = self.redundancy.unit != RedundancyUnit::Peers;
-        if matches!(self.state, ServingState::Failing | ServingState::NotStarted) {
+        if matches!(
+            self.state,
+            ServingState::Failing | ServingState::Unreachable | ServingState::NotStarted
+        ) {
             self.survival = Survival::No;
         } else if self.state == ServingState::Moving || findings.iter().any(hides_future) {
             self.survival = Survival::Unknown;
@@ -236,6 +271,14 @@ impl ServingState {
     /// The state of a service that has these findings, and about which the leader was asked.
     pub fn by<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Self {
         let findings = Vec::from_iter(findings);
+        let state = Self::by_severity(&findings);
+        match state == Self::Failing && Self::of_instances(findings) == Self::Ok {
+            true => Self::Unreachable,
+            false => state,
+        }
+    }
+
+    fn by_severity(findings: &[&Finding]) -> Self {
         let is_moving = |finding: &&Finding| matches!(finding.what, Problem::Moving(_));
         let is_new = |finding: &&Finding| matches!(finding.what, Problem::NotStarted(_));
         match Severity::worst(findings.iter().copied()) {
@@ -245,5 +288,12 @@ impl ServingState {
             Severity::Ok | Severity::Warning if findings.iter().any(is_moving) => Self::Moving,
             Severity::Ok | Severity::Warning => Self::Ok,
         }
+    }
+
+    /// The same, whatever its proxies do.
+    pub fn of_instances<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Self {
+        let findings = findings.into_iter();
+        let own = Vec::from_iter(findings.filter(|finding| !finding.what.is_of_proxy()));
+        Self::by_severity(&own)
     }
 }

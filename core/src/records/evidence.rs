@@ -69,6 +69,8 @@ pub enum Evidence {
     /// Some sessions had not ended their transactions when the switchover went on. `sessions`
     /// quotes the old primary's agent.
     #[n(24)] InTheWay { #[n(0)] sessions: Note },
+    /// The failover was blocked for `lasted`. `why` quotes the last blocker.
+    #[n(25)] Blocked { #[n(0)] lasted: Millis, #[n(1)] why: Note },
 }
 
 impl Evidence {
@@ -80,6 +82,7 @@ impl Evidence {
                 | Self::Stopped { .. }
                 | Self::Differed { .. }
                 | Self::InTheWay { .. }
+                | Self::Blocked { .. }
         )
     }
 }

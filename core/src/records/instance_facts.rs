@@ -100,6 +100,21 @@ pub struct InstanceFacts {
     /// The log does not store this.
     #[serde(skip)]
     #[cbor(skip)] pub in_the_way: Option<Note>,
+    /// Why a peer or a storage node of unknown health cannot be serving. Only the leader sets this.
+    #[n(32)] pub ruled_out: Option<RuledOut>,
+}
+
+/// Why an instance of unknown health gets no requests, even if no other instance serves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[cbor(index_only)]
+#[rustfmt::skip]
+pub enum RuledOut {
+    /// It has never served, or did not serve when its health was last known.
+    #[n(0)] NotServing,
+    /// Its agent runs, but no longer reports it.
+    #[n(1)] Unlisted,
 }
 
 /// What a restart would do to a database whose settings have changed.
@@ -277,6 +292,7 @@ impl InstanceFacts {
             || self.run.is_some()
             || self.restart.is_some()
             || self.sameness.is_some()
+            || self.ruled_out.is_some()
     }
 
     /// In what this replica is known to differ from its primary.

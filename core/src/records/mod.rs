@@ -37,12 +37,12 @@ pub use history::{HistoryEntry, HistoryEvent};
 pub use instance::{Health, Instance, InstanceRole, Report};
 pub use instance_facts::{
     AckControl, AgentFacts, BarrierKind, CopyNeed, InstanceFacts, MemoryLimit, OptOut,
-    ProgramLease, RestartNeed, StopReason, TestWrite, Unfit, Unmanaged,
+    ProgramLease, RestartNeed, RuledOut, StopReason, TestWrite, Unfit, Unmanaged,
 };
 pub use left_behind::{Discard, DiscardError, LeftBehind, Uncarried};
 pub use membership_record::MembershipRecord;
 pub use mode::{Mode, ModeError, Permission};
-pub use node::{Lifecycle, NodeRecord, NodeRef, Replacement};
+pub use node::{Lifecycle, NodeRecord, NodeRef, ProxyRecord, Replacement};
 pub use pause::{Pause, PauseKind, Scope};
 pub use pin::{Pin, PinKind};
 pub use policy::{CopiesPolicy, PeersPolicy, Policy, PolicyError, PrimaryPolicy, ServiceKind};

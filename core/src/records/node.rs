@@ -1,6 +1,9 @@
 //! Nodes: the managed machines.
 
-use crate::values::{Attributes, Incarnation, Member, NodeId, NodeName, Note, Revision, Zone};
+use crate::records::InstanceRole;
+use crate::values::{
+    Attributes, Incarnation, Member, NodeId, NodeName, Note, Revision, ServiceName, Zone,
+};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -122,6 +125,23 @@ pub struct NodeRecord {
     /// feature level 2 on.
     #[serde(skip)]
     #[n(10)] pub replaced: Option<Replacement>,
+    /// The proxies that its agent last reported. None without any, and below feature level 2. A
+    /// change leaves `modified` as it is, or it would void the command of an operator.
+    #[n(11)] pub proxies: Option<Vec<ProxyRecord>>,
+}
+
+/// One of a node's proxies.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[rustfmt::skip]
+pub struct ProxyRecord {
+    /// The service to which the proxy leads.
+    #[n(0)] pub service: ServiceName,
+    /// The role of the instances to which it leads.
+    #[cfg_attr(feature = "schema", schemars(with = "String"))]
+    #[n(1)] pub role: InstanceRole,
+    /// The address or the path at which it listens.
+    #[n(2)] pub listen: Note,
 }
 
 /// An admin's decision that another machine takes a node's place. The old one may still be running.

@@ -124,6 +124,9 @@ pub struct Considered {
 pub enum Phase {
     /// The evidence was complete.
     #[n(0)] Detected,
+    /// The failover was no longer blocked. Only one that was has this phase, from feature level 2
+    /// on.
+    #[n(5)] Unblocked,
     /// There was a proof that the old primary no longer serves.
     #[n(1)] Fenced,
     /// The candidates had reported their positions.
@@ -135,7 +138,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// Every phase, in order.
+    /// The phases of a change that nothing has blocked, in order.
     pub const ALL: [Self; 5] = [
         Self::Detected,
         Self::Fenced,
@@ -149,6 +152,7 @@ impl Phase {
     pub fn step(self) -> &'static str {
         match self {
             Self::Detected => "detect",
+            Self::Unblocked => "blocked",
             Self::Fenced => "fence",
             Self::Surveyed => "survey",
             Self::Committed => "commit",

@@ -65,7 +65,8 @@ pub struct AgentCounts {
     pub available: usize,
     /// Those that get leases from a leader of this lineage.
     pub led_here: usize,
-    /// Those that follow this lineage, and have lost their leader.
+    /// Those that follow this lineage, and have lost their leader. One that knows a later revision
+    /// than this state counts only after [`STALL_MAX`], because its leader may only have stalled.
     pub leaderless_here: usize,
     /// Those of this lineage that prove a change of primary which this state lacks.
     pub with_later_epoch: usize,
@@ -184,7 +185,7 @@ impl Census {
             following: own.len(),
             promised: count(&own, &|heard| heard.mark.revision.era() == state.era()),
             available: own.len().saturating_add(leaderless),
-            leaderless_here: count(&own, &|heard| heard.contact == LeaderContact::Lost),
+            leaderless_here: count(&own, &|heard| heard.is_leaderless(state)),
             with_later_epoch: count(&own, &|heard| heard.proves_later_epoch(state, key)),
             led_here: count(&own, &Heard::is_led),
             hearing_other_leader: count(&proven, &|heard| heard.contact == LeaderContact::Present),
@@ -214,6 +215,12 @@ impl Heard {
                 .is_some_and(|assignment| assignment.epoch < record.epoch)
                 && key.verify(state, &record.statement(service), record.signature)
         })
+    }
+
+    fn is_leaderless(&self, state: &State) -> bool {
+        let may_have_stalled =
+            self.mark.revision > state.revision() && self.at.since(self.since) < STALL_MAX;
+        self.contact == LeaderContact::Lost && !may_have_stalled
     }
 
     fn is_led(&self) -> bool {

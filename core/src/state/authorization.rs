@@ -242,6 +242,7 @@ impl Rules<'_> {
             | Command::CompleteReceipt { .. }
             | Command::NoteDelivered { .. }
             | Command::NoteSetAside { .. }
+            | Command::NoteProxies { .. }
             | Command::NoteReturn { .. } => Err(Denied::LeaderOnly),
             Command::Copies { service, what } => self.copies(service, what),
             Command::Access(what) => self.access(what),

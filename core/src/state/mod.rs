@@ -17,6 +17,7 @@ mod record;
 mod reject;
 mod replicated;
 mod requests;
+mod routing;
 pub mod topology;
 mod watch;
 
@@ -31,4 +32,5 @@ pub use record::Record;
 pub use reject::{Detail, Reject, RejectCode, RejectValues};
 pub use replicated::State;
 pub use requests::{ClientRecord, RequestId};
+pub use routing::{Routing, RoutingRecords, Usage};
 pub use watch::{Compacted, EventBatch, Ring};

@@ -63,6 +63,7 @@ fn commands() -> Vec<Command> {
         Command::VoidProposals { service: git(), expected },
         Command::CompleteReceipt { service: git(), epoch, timeline: none() },
         Command::NoteSetAside { service: git(), node: NodeId(1), returned: Returned { epoch, rejoin: Rejoin::Behind, tail: none() } },
+        Command::NoteProxies { node: NodeId(1), proxies: vec![] },
         Command::NoteReturn { service: git(), returned: Returned { epoch, rejoin: Rejoin::Behind, tail: none() } },
         Command::NoteDelivered { hook: "chat".parse().expect("a name"), upto: expected },
         Command::Review { service: git(), epoch },

@@ -104,6 +104,7 @@ fn kind(asked: &Command) -> Result<Kind, NotOnWire> {
         Command::Adopt { .. } | Command::TakeOver { .. } =>
             Err(NotOnWire("a command that recovers from a lost log")),
         Command::ShareTables { .. } => Err(NotOnWire("the command that shares settings")),
+        Command::NoteProxies { .. } => Err(NotOnWire("the command that notes the proxies of a node")),
         Command::DismissNode { .. } => Err(NotOnWire("the command that removes an ephemeral node")),
         Command::NoteBackup { .. } => Err(NotOnWire("the command that notes a backup")),
         Command::AdmitServer { .. } => Err(NotOnWire("the command that admits a server")),

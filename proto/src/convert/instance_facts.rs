@@ -7,8 +7,8 @@ use crate::{
 };
 use tenure_core::records::{
     AckControl, AgentFacts, BarrierKind, CopyNeed, InstanceFacts, LeftBehind, MemoryLimit, OptOut,
-    ProgramLease, RestartNeed, Sameness, StopReason, TestWrite, Uncarried, Unfit, Unmanaged,
-    Verification,
+    ProgramLease, RestartNeed, RuledOut, Sameness, StopReason, TestWrite, Uncarried, Unfit,
+    Unmanaged, Verification,
 };
 use tenure_core::values::{Epoch, Millis, Note, Timestamp};
 
@@ -44,6 +44,22 @@ fn restart_need_to_wire(need: Option<RestartNeed>) -> i32 {
         Some(RestartNeed::PrimaryFirst) => wire::RestartNeed::PrimaryFirst,
         Some(RestartNeed::WouldFail) => wire::RestartNeed::WouldFail,
     })
+}
+
+fn ruled_out(number: i32) -> Result<Option<RuledOut>, ParseError> {
+    Ok(match field::known("ruled_out", number)? {
+        wire::RuledOut::Unspecified => None,
+        wire::RuledOut::NotServing => Some(RuledOut::NotServing),
+        wire::RuledOut::Unlisted => Some(RuledOut::Unlisted),
+    })
+}
+
+fn ruled_out_on_wire(why: Option<RuledOut>) -> wire::RuledOut {
+    match why {
+        None => wire::RuledOut::Unspecified,
+        Some(RuledOut::NotServing) => wire::RuledOut::NotServing,
+        Some(RuledOut::Unlisted) => wire::RuledOut::Unlisted,
+    }
 }
 
 fn stop_reason(number: i32) -> Result<Option<StopReason>, ParseError> {
@@ -145,6 +161,7 @@ impl TryFrom<v1::InstanceFacts> for InstanceFacts {
             run: facts.run,
             restart: restart_need(facts.restart)?,
             stopped_for: stop_reason(facts.stopped_for)?,
+            ruled_out: ruled_out(facts.ruled_out)?,
             sameness: field::optional("sameness", facts.sameness)?.map(Box::new),
             in_the_way: note("in_the_way", facts.in_the_way)?,
             agent: field::optional("agent", facts.agent)?,
@@ -266,6 +283,7 @@ impl From<&InstanceFacts> for v1::InstanceFacts {
                 Some(AckControl::RefusesWrites) => wire::AckControl::RefusesWrites,
             }),
             lags: facts.lags,
+            ruled_out: ruled_out_on_wire(facts.ruled_out).into(),
             keeps_lease: facts.program.map(|lease| lease == ProgramLease::Kept),
             is_gateway: facts.is_gateway,
             wrote_alone: facts.wrote_alone,

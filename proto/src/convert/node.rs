@@ -2,7 +2,7 @@
 
 use super::field;
 use crate::{ParseError, v1};
-use tenure_core::records::{Lifecycle, NodeRecord, NodeRef};
+use tenure_core::records::{InstanceRole, Lifecycle, NodeRecord, NodeRef, ProxyRecord};
 use tenure_core::values::{Incarnation, Member, NodeId, Revision};
 
 impl TryFrom<v1::NodeRef> for NodeRef {
@@ -90,10 +90,38 @@ impl From<Lifecycle> for v1::Lifecycle {
     }
 }
 
+/// The role of the instances to which a proxy leads.
+pub(super) fn proxied_role(field: &str, number: i32) -> Result<InstanceRole, ParseError> {
+    match field::known(field, number)? {
+        v1::Role::Unspecified => Err(field::unspecified(field)),
+        v1::Role::Primary => Ok(InstanceRole::Primary),
+        v1::Role::Replica => Ok(InstanceRole::Replica),
+        v1::Role::Peer => Ok(InstanceRole::Peer),
+    }
+}
+
+fn proxy(wire: &v1::node::Proxy) -> Result<ProxyRecord, ParseError> {
+    Ok(ProxyRecord {
+        service: field::service_name("proxies.service", &wire.service)?,
+        role: proxied_role("proxies.role", wire.role)?,
+        listen: field::note("proxies.listen", &wire.listen)?,
+    })
+}
+
+fn proxy_to_wire(proxy: &ProxyRecord) -> v1::node::Proxy {
+    v1::node::Proxy {
+        service: proxy.service.as_str().to_owned(),
+        role: v1::Role::from(proxy.role).into(),
+        listen: proxy.listen.as_str().to_owned(),
+    }
+}
+
 impl TryFrom<v1::Node> for NodeRecord {
     type Error = ParseError;
 
     fn try_from(wire: v1::Node) -> Result<Self, ParseError> {
+        let proxies = wire.proxies.iter().map(proxy);
+        let proxies: Vec<ProxyRecord> = proxies.collect::<Result<_, _>>()?;
         Ok(Self {
             id: node_id("id", wire.id)?,
             name: field::node_name("name", &wire.name)?,
@@ -106,6 +134,7 @@ impl TryFrom<v1::Node> for NodeRecord {
             created: Revision(wire.created),
             modified: Revision(wire.modified),
             replaced: None,
+            proxies: Some(proxies).filter(|all| !all.is_empty()),
         })
     }
 }
@@ -123,6 +152,7 @@ impl From<&NodeRecord> for v1::Node {
             reason: node.reason.as_str().to_owned(),
             created: node.created.0,
             modified: node.modified.0,
+            proxies: node.proxies.iter().flatten().map(proxy_to_wire).collect(),
         }
     }
 }

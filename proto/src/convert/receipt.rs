@@ -172,6 +172,7 @@ fn timeline(wire: Option<v1::receipt::Timeline>) -> Timeline {
     let wire = wire.unwrap_or_default();
     let steps = [
         (Phase::Detected, wire.detected_ms),
+        (Phase::Unblocked, wire.unblocked_ms),
         (Phase::Fenced, wire.fenced_ms),
         (Phase::Surveyed, wire.surveyed_ms),
         (Phase::Committed, wire.committed_ms),
@@ -186,6 +187,7 @@ fn timeline_to_wire(timeline: &Timeline) -> v1::receipt::Timeline {
     for (phase, at) in timeline {
         let step = match phase {
             Phase::Detected => &mut wire.detected_ms,
+            Phase::Unblocked => &mut wire.unblocked_ms,
             Phase::Fenced => &mut wire.fenced_ms,
             Phase::Surveyed => &mut wire.surveyed_ms,
             Phase::Committed => &mut wire.committed_ms,

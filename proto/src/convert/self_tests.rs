@@ -4,7 +4,6 @@ use super::{field, node::node_id};
 use crate::v1::fault::{Kind, OtherInstance};
 use crate::{ParseError, v1};
 use tenure_core::failover::{Fault, FaultKind, ProxyStatus};
-use tenure_core::records::InstanceRole;
 use tenure_core::values::{Millis, NodeId, ServiceName};
 
 impl TryFrom<v1::Fault> for Fault {
@@ -69,12 +68,7 @@ impl TryFrom<v1::ProxyStatus> for ProxyStatus {
     fn try_from(wire: v1::ProxyStatus) -> Result<Self, ParseError> {
         Ok(Self {
             service: field::service_name("service", &wire.service)?,
-            role: match field::known("role", wire.role)? {
-                v1::Role::Unspecified => return Err(field::unspecified("role")),
-                v1::Role::Primary => InstanceRole::Primary,
-                v1::Role::Replica => InstanceRole::Replica,
-                v1::Role::Peer => InstanceRole::Peer,
-            },
+            role: super::node::proxied_role("role", wire.role)?,
             listen: field::note("listen", &wire.listen)?,
             confirmed: wire.confirmed_ms.map(Millis),
             error: wire

@@ -14,6 +14,7 @@ impl From<ServingState> for wire::State {
             ServingState::Moving => Self::Moving,
             ServingState::NotStarted => Self::NotStarted,
             ServingState::Failing => Self::Failing,
+            ServingState::Unreachable => Self::Unreachable,
             ServingState::Unknown => Self::Unspecified,
         }
     }
@@ -26,6 +27,7 @@ impl From<wire::State> for ServingState {
             wire::State::Moving => Self::Moving,
             wire::State::NotStarted => Self::NotStarted,
             wire::State::Failing => Self::Failing,
+            wire::State::Unreachable => Self::Unreachable,
             wire::State::Unspecified => Self::Unknown,
         }
     }
@@ -103,6 +105,7 @@ impl From<ServiceSummary> for v1::ServiceSummary {
             state: wire::State::from(summary.state).into(),
             instances: summary.instances.into_iter().map(instance).collect(),
             serving: summary.serving,
+            is_direct: summary.is_direct,
             addresses: summary.addresses,
             unit: wire::Unit::from(summary.redundancy.unit).into(),
             have: summary.redundancy.have,
@@ -148,6 +151,7 @@ impl TryFrom<v1::ServiceSummary> for ServiceSummary {
                 .map(|node| field::node_name("successor", node))
                 .transpose()?,
             rows_equal_at: summary.rows_equal_at.map(tenure_core::values::Timestamp),
+            is_direct: summary.is_direct,
             addresses: summary.addresses,
         })
     }

@@ -44,6 +44,24 @@ pub struct Node {
     /// The revision of its last change. Conditional commands name it as `expected`.
     #[prost(uint64, tag = "10")]
     pub modified: u64,
+    /// The proxies that its agent last reported. A change of these leaves `modified` as it is.
+    #[prost(message, repeated, tag = "11")]
+    pub proxies: ::prost::alloc::vec::Vec<node::Proxy>,
+}
+/// Nested message and enum types in `Node`.
+pub mod node {
+    /// One of the node's proxies.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Proxy {
+        #[prost(string, tag = "1")]
+        pub service: ::prost::alloc::string::String,
+        /// The role of the instances to which it leads.
+        #[prost(enumeration = "super::Role", tag = "2")]
+        pub role: i32,
+        /// The address or the path at which it listens.
+        #[prost(string, tag = "3")]
+        pub listen: ::prost::alloc::string::String,
+    }
 }
 /// Whether the writes of a service wait for replicas, and what a failover may lose.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -295,6 +313,8 @@ pub struct InstanceFacts {
     /// The store has restarted from a file to which it had failed to write. Only heartbeats carry this.
     #[prost(bool, tag = "40")]
     pub is_cut_short: bool,
+    #[prost(enumeration = "instance_facts::RuledOut", tag = "43")]
+    pub ruled_out: i32,
     /// The setting behind never_primary. Absent if the instance's data are the reason.
     #[prost(oneof = "instance_facts::OptOut", tags = "20, 21")]
     pub opt_out: ::core::option::Option<instance_facts::OptOut>,
@@ -578,6 +598,48 @@ pub mod instance_facts {
                 "STOP_REASON_UNSPECIFIED" => Some(Self::Unspecified),
                 "STOP_REASON_LEASE" => Some(Self::Lease),
                 "STOP_REASON_RESTART" => Some(Self::Restart),
+                _ => None,
+            }
+        }
+    }
+    /// Why a peer or a storage node of unknown health cannot be serving. Only the leader sets this.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum RuledOut {
+        Unspecified = 0,
+        /// It has never served, or did not serve when its health was last known.
+        NotServing = 1,
+        /// Its agent runs, but no longer reports it.
+        Unlisted = 2,
+    }
+    impl RuledOut {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "RULED_OUT_UNSPECIFIED",
+                Self::NotServing => "RULED_OUT_NOT_SERVING",
+                Self::Unlisted => "RULED_OUT_UNLISTED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "RULED_OUT_UNSPECIFIED" => Some(Self::Unspecified),
+                "RULED_OUT_NOT_SERVING" => Some(Self::NotServing),
+                "RULED_OUT_UNLISTED" => Some(Self::Unlisted),
                 _ => None,
             }
         }
@@ -1030,6 +1092,9 @@ pub mod receipt {
         pub committed_ms: ::core::option::Option<u64>,
         #[prost(uint64, optional, tag = "5")]
         pub confirmed_ms: ::core::option::Option<u64>,
+        /// Absent unless the failover was blocked after its detection.
+        #[prost(uint64, optional, tag = "6")]
+        pub unblocked_ms: ::core::option::Option<u64>,
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1954,6 +2019,12 @@ pub struct ResolveResponse {
     /// The nodes of the instances.
     #[prost(message, repeated, tag = "5")]
     pub nodes: ::prost::alloc::vec::Vec<Node>,
+    /// The pins of those nodes.
+    #[prost(message, repeated, tag = "6")]
+    pub pins: ::prost::alloc::vec::Vec<Pin>,
+    /// The nodes whose instances take requests: the primary and its usable replicas, or the usable peers.
+    #[prost(uint64, repeated, tag = "7")]
+    pub takes_requests: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetInstanceRequest {
@@ -1981,6 +2052,10 @@ pub struct ListRequest {
     pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "3")]
     pub consistency: ::core::option::Option<Consistency>,
+    /// Asks only for this node, its instances and their services. The answer may have other records too, and has all
+    /// of the named kinds if the node does not exist.
+    #[prost(message, optional, tag = "4")]
+    pub node: ::core::option::Option<NodeRef>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListResponse {
@@ -3303,6 +3378,9 @@ pub struct ServiceSummary {
     /// 1970. Absent if they are not compared, or have not all been yet.
     #[prost(uint64, optional, tag = "11")]
     pub rows_equal_at: ::core::option::Option<u64>,
+    /// Whether `addresses` are the ports of a database itself, because the service has no proxy.
+    #[prost(bool, tag = "12")]
+    pub is_direct: bool,
 }
 /// Nested message and enum types in `ServiceSummary`.
 pub mod service_summary {
@@ -3335,6 +3413,8 @@ pub mod service_summary {
         Failing = 3,
         /// The service has no first primary yet, so Tenure does not manage its databases.
         NotStarted = 4,
+        /// Its instances serve, but the proxies to which its clients connect do not.
+        Unreachable = 5,
     }
     impl State {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -3348,6 +3428,7 @@ pub mod service_summary {
                 Self::Moving => "STATE_MOVING",
                 Self::Failing => "STATE_FAILING",
                 Self::NotStarted => "STATE_NOT_STARTED",
+                Self::Unreachable => "STATE_UNREACHABLE",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -3358,6 +3439,7 @@ pub mod service_summary {
                 "STATE_MOVING" => Some(Self::Moving),
                 "STATE_FAILING" => Some(Self::Failing),
                 "STATE_NOT_STARTED" => Some(Self::NotStarted),
+                "STATE_UNREACHABLE" => Some(Self::Unreachable),
                 _ => None,
             }
         }
@@ -3807,8 +3889,12 @@ pub struct CheckpointResponse {
     #[prost(uint64, tag = "1")]
     pub applied: u64,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct HearingRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HearingRequest {
+    /// Absent means all nodes.
+    #[prost(message, optional, tag = "1")]
+    pub node: ::core::option::Option<NodeRef>,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HearingResponse {
     #[prost(message, optional, tag = "1")]

@@ -303,8 +303,10 @@ impl v1::admin_server::Admin for Service {
 
     async fn hearing(
         &self,
-        _request: Request<v1::HearingRequest>,
+        request: Request<v1::HearingRequest>,
     ) -> Result<Response<v1::HearingResponse>, Status> {
-        self.heard_nodes().await.map(Response::new)
+        self.heard_nodes(request.into_inner())
+            .await
+            .map(Response::new)
     }
 }

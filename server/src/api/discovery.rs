@@ -10,7 +10,7 @@ use crate::consensus::Consensus;
 use futures::{Stream, stream};
 use std::{pin::Pin, sync::Arc};
 use tenure_core::access::Principal;
-use tenure_core::state::{Record, State};
+use tenure_core::state::{Record, Routing, State};
 use tenure_core::values::ServiceName;
 use tenure_proto::{parse_filter, v1};
 use tokio::sync::Semaphore;
@@ -39,6 +39,8 @@ fn resolve(state: &State, name: &ServiceName) -> Option<v1::ResolveResponse> {
     let service = state.services().get(name)?;
     let instances = || state.instances(name);
     let nodes = instances().filter_map(|instance| state.nodes().get(&instance.node));
+    let pins = instances().filter_map(|instance| state.pins().get(&instance.node));
+    let routing = Routing::of(state, name);
     Some(v1::ResolveResponse {
         header: None,
         service: Some(service.as_ref().into()),
@@ -49,6 +51,11 @@ fn resolve(state: &State, name: &ServiceName) -> Option<v1::ResolveResponse> {
             .map(|instance| instance.as_ref().into())
             .collect(),
         nodes: nodes.map(|node| node.as_ref().into()).collect(),
+        pins: pins.map(|pin| pin.as_ref().into()).collect(),
+        takes_requests: routing
+            .taking_requests()
+            .map(|instance| instance.node.0)
+            .collect(),
     })
 }
 
@@ -113,7 +120,14 @@ impl v1::discovery_server::Discovery for Service {
          shortly",
             )
         })?;
-        let all = |state: &State| filter.page(state, None, usize::MAX);
+        let node = request
+            .node
+            .map(|node| parse::node("node", Some(node)))
+            .transpose()?;
+        let all = |state: &State| match node.and_then(|node| state.find_node(&node)) {
+            Some(node) => state.records_around(node.id),
+            None => filter.page(state, None, usize::MAX),
+        };
         let (header, records) = self.reads.read(request.consistency, all).await?;
         let answers = parts(records).map(move |records| {
             let _until_sent = &permit;

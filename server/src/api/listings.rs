@@ -1,5 +1,5 @@
-//! The instances that clients should use. The Sentinel protocol, DNS and Envoy all answer from
-//! here.
+//! The instances that clients should use. The Sentinel protocol, DNS, Consul's API and Envoy all
+//! answer from here.
 //!
 //! The listing cache is a copy of a small part of the state. So a crowd of anonymous clients never
 //! holds the state's lock.
@@ -32,11 +32,21 @@ const TICK: Duration = Duration::from_millis(100);
 /// A state that no quorum has confirmed for this long is stale.
 const STALE_AFTER: Duration = Duration::from_secs(2);
 
+/// A primary counts as down without a new revision. Such changes take the indexes in between.
+const INDEXES_PER_REVISION: u64 = 16;
+
 /// The listings of all services at one revision.
 #[derive(Default)]
 pub(crate) struct Listings {
     pub(crate) revision: Revision,
     pub(crate) services: BTreeMap<ServiceName, Arc<Listing>>,
+    /// A number that grows with each change of any listing. It follows the revision, so that it
+    /// means nearly the same on every server.
+    pub(crate) index: u64,
+    /// The index at which a service was last removed, or at which this cache began.
+    pub(crate) removed_at: u64,
+    /// The index of each listing's latest change. A change wakes only those who wait for it.
+    indexes: BTreeMap<ServiceName, watch::Sender<u64>>,
 }
 
 /// Keeps the [`Listings`] current. Clones are cheap. The listing cache costs nothing before its
@@ -85,6 +95,11 @@ impl ListingCache {
         self.reads.age() > STALE_AFTER
     }
 
+    /// How long ago a quorum last confirmed this server's state.
+    pub(crate) fn age(&self) -> Duration {
+        self.reads.age()
+    }
+
     /// Whether this server has caught up with the leader at least once since its start.
     pub(crate) fn has_caught_up(&self) -> bool {
         self.reads.age() != Duration::MAX
@@ -118,6 +133,37 @@ impl Listings {
         self.services.get(&ServiceName::new(name).ok()?)
     }
 
+    /// The index of a service's listing, from now on. Its removal closes the channel.
+    pub(crate) fn index_of(&self, name: &str) -> Option<watch::Receiver<u64>> {
+        let index = self.indexes.get(&ServiceName::new(name).ok()?)?;
+        Some(index.subscribe())
+    }
+
+    /// Gives these changed listings a new index. Returns whether there are any.
+    fn announce(&mut self, changed: Vec<ServiceName>, revision: Revision) -> bool {
+        let of_revision = revision.0.saturating_mul(INDEXES_PER_REVISION);
+        if changed.is_empty() {
+            return false;
+        }
+        let is_first = self.index == 0;
+        self.index = of_revision.max(self.index + 1);
+        if is_first {
+            self.removed_at = self.index;
+        }
+        for name in changed {
+            if self.services.contains_key(&name) {
+                self.indexes
+                    .entry(name)
+                    .or_default()
+                    .send_replace(self.index);
+            } else {
+                self.indexes.remove(&name);
+                self.removed_at = self.index;
+            }
+        }
+        true
+    }
+
     /// Applies the changes up to `revision`. Returns whether a listing has changed.
     fn advance(&mut self, reader: &StateReader, revision: Revision) -> bool {
         if revision <= self.revision {
@@ -125,7 +171,7 @@ impl Listings {
         }
         let batches = (self.revision.0 > 0).then(|| reader.events_after(self.revision, usize::MAX));
         self.revision = revision;
-        reader.read(|state| {
+        let (changed, read_at) = reader.read(|state| {
             let names = match batches {
                 Some(Ok(batches)) => touched(state, &batches),
                 Some(Err(_)) | None => {
@@ -133,12 +179,14 @@ impl Listings {
                     all.cloned().collect()
                 }
             };
-            let mut changed = false;
-            for name in names {
-                changed |= self.list(state, name);
-            }
-            changed
-        })
+            let changed = names
+                .into_iter()
+                .filter(|name| self.list(state, name.clone()));
+            (Vec::from_iter(changed), state.revision())
+        });
+        // The state may be ahead of `revision`. With a lower index, a client that comes from
+        // another server would take these listings for the ones that it has.
+        self.announce(changed, read_at)
     }
 
     fn list(&mut self, state: &State, name: ServiceName) -> bool {
@@ -155,15 +203,15 @@ impl Listings {
     }
 
     fn expire(&mut self, now: Instant) -> bool {
-        let mut changed = false;
-        for listing in self.services.values_mut() {
+        let mut changed = Vec::new();
+        for (name, listing) in &mut self.services {
             let standing = listing.standing.at(now);
             if standing != listing.standing {
                 Arc::make_mut(listing).standing = standing;
-                changed = true;
+                changed.push(name.clone());
             }
         }
-        changed
+        self.announce(changed, self.revision)
     }
 }
 

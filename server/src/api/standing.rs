@@ -190,7 +190,7 @@ impl Lookout {
         if earlier.names_primaries && !standing.names_primaries {
             tracing::info!(
                 server = %self.consensus.id(),
-                "this server may have missed a failover, so it keeps any Sentinel and DNS ports closed until \
+                "this server may have missed a failover, so it keeps any Sentinel, DNS and Consul ports closed until \
                  it is back in the cluster"
             );
         }

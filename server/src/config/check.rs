@@ -86,6 +86,7 @@ pub(super) fn check(
         timing,
         sentinel: file.sentinel,
         dns: file.dns,
+        consul: file.consul,
         keeping,
         access: file.access,
         backup: file.backup,
@@ -218,6 +219,7 @@ impl Checker<'_> {
             .as_ref()
             .and_then(|sentinel| sentinel.mistake(config.is_secure()));
         let mistake = sentinel.or_else(|| config.dns.as_ref()?.mistake(config.is_secure()));
+        let mistake = mistake.or_else(|| config.consul.as_ref()?.mistake());
         mistake.map_or(Ok(config), |(key, value, why)| self.wrong(key, value, why))
     }
 

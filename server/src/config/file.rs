@@ -29,6 +29,7 @@ pub(super) struct File {
     pub(super) backup: Option<super::backup::Schedule>,
     pub(super) sentinel: Option<super::ports::Sentinel>,
     pub(super) dns: Option<super::ports::Dns>,
+    pub(super) consul: Option<super::ports::Consul>,
     #[serde(default)]
     pub(super) storage: Storage,
     #[serde(default)]

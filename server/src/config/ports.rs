@@ -1,4 +1,4 @@
-//! The tables `[sentinel]` and `[dns]`.
+//! The tables `[sentinel]`, `[dns]` and `[consul]`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -24,7 +24,7 @@ pub(crate) struct Sentinel {
     pub(crate) addresses: BTreeMap<String, Endpoint>,
     pub(crate) username: Option<String>,
     pub(crate) password_file: Option<PathBuf>,
-    pub(crate) tls: Option<SentinelTls>,
+    pub(crate) tls: Option<PortTls>,
     #[serde(default)]
     pub(crate) allow_failover: bool,
     #[serde(default)]
@@ -34,7 +34,7 @@ pub(crate) struct Sentinel {
 /// Files in PEM.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct SentinelTls {
+pub(crate) struct PortTls {
     pub(crate) cert_file: PathBuf,
     pub(crate) key_file: PathBuf,
     /// With this file, each client needs a certificate from one of its CAs.
@@ -50,6 +50,41 @@ pub(crate) struct Dns {
     ttl: Period,
     #[serde(default)]
     public: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Consul {
+    pub(crate) listen: SocketAddr,
+    datacenter: Option<String>,
+    pub(crate) token_file: Option<PathBuf>,
+    pub(crate) tls: Option<PortTls>,
+    #[serde(default)]
+    public: bool,
+}
+
+impl Consul {
+    /// The name by which clients know this cluster.
+    pub(crate) fn datacenter(&self) -> &str {
+        self.datacenter.as_deref().unwrap_or("dc1")
+    }
+
+    /// Finds the first mistake in `[consul]`. Loopback is no exception, because a browser on this
+    /// machine could be made to read it.
+    pub(super) fn mistake(&self) -> Option<Mistake> {
+        let name = self.datacenter();
+        let is_allowed = |letter: char| matches!(letter, 'a'..='z' | '0'..='9' | '-' | '_');
+        if name.is_empty() || !name.chars().all(is_allowed) {
+            let why = "use only a-z, 0-9, '-' and '_', such as \"dc1\"";
+            return Some(("consul.datacenter", format!("{name:?}"), why));
+        }
+        let is_guarded =
+            self.token_file.is_some() || self.tls.as_ref().is_some_and(|tls| tls.ca_file.is_some());
+        let why = "any anonymous client could list the instances. Set consul.token_file, consul.tls.ca_file, or \
+         consul.public = true";
+        (!is_guarded && !self.public)
+            .then(|| ("consul.listen", format!("\"{}\"", self.listen), why))
+    }
 }
 
 impl Sentinel {
@@ -185,6 +220,30 @@ mod tests {
                 refused,
                 "{ip} {more}"
             );
+        }
+    }
+
+    #[test]
+    fn consuls_port_and_dns_are_public_only_on_request() {
+        for (more, refused) in [
+            ("", Some("consul.listen")),
+            (
+                "tls = { cert_file = 'c', key_file = 'k' }",
+                Some("consul.listen"),
+            ),
+            (
+                "tls = { cert_file = 'c', key_file = 'k', ca_file = 'a' }",
+                None,
+            ),
+            ("token_file = 't'", None),
+            ("public = true", None),
+            (
+                "public = true\ndatacenter = 'A B'",
+                Some("consul.datacenter"),
+            ),
+        ] {
+            let table: Consul = toml::from_str(&format!("listen = '127.0.0.1:1'\n{more}")).unwrap();
+            assert_eq!(table.mistake().map(|mistake| mistake.0), refused, "{more}");
         }
         for (more, refused) in [
             ("", Some("dns.listen")),

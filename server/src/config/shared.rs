@@ -13,7 +13,7 @@ use tenure_core::state::State;
 use super::hooks::{self, Hook, Target};
 use super::{ServerConfig, backup, ports};
 
-pub(crate) const NAMES: [&str; 5] = ["backup", "dns", "hooks", "sentinel", "traces"];
+pub(crate) const NAMES: [&str; 6] = ["backup", "consul", "dns", "hooks", "sentinel", "traces"];
 /// All tables together must fit into one entry of the log.
 pub(super) const TEXT_BYTES_MAX: usize = 64 << 10;
 
@@ -49,6 +49,7 @@ pub(super) fn texts_in(file: &str) -> BTreeMap<String, String> {
 #[serde(rename_all = "lowercase")]
 enum Table {
     Backup(backup::Schedule),
+    Consul(ports::Consul),
     Dns(ports::Dns),
     Hooks(Vec<hooks::HookTable>),
     Sentinel(ports::Sentinel),
@@ -85,8 +86,13 @@ impl ServerConfig {
                 self.backup = Some(schedule);
             }
             // Both servers run on one machine, where the port is open already.
-            Table::Dns(_) | Table::Sentinel(_)
+            Table::Consul(_) | Table::Dns(_) | Table::Sentinel(_)
                 if runs && of_source == Some(self.api.listen.ip()) => {}
+            Table::Consul(mut consul) => {
+                consul.listen = self.own_address(consul.listen, of_source);
+                refuse(consul.mistake())?;
+                self.consul = Some(consul);
+            }
             Table::Dns(mut dns) => {
                 dns.listen = self.own_address(dns.listen, of_source);
                 refuse(dns.mistake(is_secure))?;
@@ -160,7 +166,9 @@ pub(crate) fn reach_of_hooks(table: &SharedTable) -> Vec<String> {
     let hooks = match parse(table) {
         Ok(Table::Hooks(tables)) => hooks::check(tables, None),
         Ok(Table::Traces(traces)) => hooks::check(Vec::new(), Some(traces)),
-        Ok(Table::Backup(_) | Table::Dns(_) | Table::Sentinel(_)) | Err(_) => return Vec::new(),
+        Ok(Table::Backup(_) | Table::Consul(_) | Table::Dns(_) | Table::Sentinel(_)) | Err(_) => {
+            return Vec::new();
+        }
     };
     hooks.iter().flatten().filter_map(reach).collect()
 }

@@ -9,8 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use tenure_core::failover::controller::OperatorRequest;
 use tenure_core::failover::controller::{Controller, ControllerInput, ControllerOutput, Moved};
 use tenure_core::failover::decision::{Blocker, Notice};
+use tenure_core::records::Cause;
 use tenure_core::records::Phase;
 use tenure_core::state::{Command, Outcome, State};
 use tenure_core::values::{Epoch, Moment, Timestamp};
@@ -54,6 +56,16 @@ struct Applied {
     reported: Instant,
 }
 
+const CONTROLLER: &str = "controller";
+
+/// An operator's request that the controller has not answered yet.
+struct OpenAsk {
+    /// The service whose primary the request would move.
+    moves: Option<tenure_core::values::ServiceName>,
+    actor: tenure_core::values::Note,
+    answer: Answer<Result<Moved, Blocker>>,
+}
+
 pub(super) struct ControlDriver {
     consensus: Consensus,
     hub: Arc<HeartbeatHub>,
@@ -67,7 +79,7 @@ pub(super) struct ControlDriver {
     /// for which one succeeded.
     settling: u64,
     settled: u64,
-    asks: BTreeMap<u64, Answer<Result<Moved, Blocker>>>,
+    asks: BTreeMap<u64, OpenAsk>,
     next_ask: u64,
     ticked: Instant,
     applied: Applied,
@@ -207,7 +219,7 @@ impl ControlDriver {
             return;
         }
         self.hub.heard.close();
-        for answer in std::mem::take(&mut self.asks).into_values() {
+        for OpenAsk { answer, .. } in std::mem::take(&mut self.asks).into_values() {
             // The caller may have gone away.
             let _gone = answer.send(Err(ControlError::LostLead));
         }
@@ -270,16 +282,34 @@ impl ControlDriver {
 
     fn request(&mut self, request: Request) {
         match request {
-            Request::Ask { request, answer } => {
+            Request::Ask {
+                request,
+                actor,
+                answer,
+            } => {
                 if self.leads.is_none() {
                     let _gone = answer.send(Err(ControlError::NotLeading));
                     return;
                 }
                 self.next_ask += 1;
                 let ask = self.next_ask;
-                self.asks.insert(ask, answer);
+                let moves = matches!(
+                    request,
+                    OperatorRequest::Switchover { .. }
+                        | OperatorRequest::Failover { .. }
+                        | OperatorRequest::Reseed { .. }
+                );
+                let moves = moves.then(|| request.service().clone());
+                self.asks.insert(
+                    ask,
+                    OpenAsk {
+                        moves,
+                        actor,
+                        answer,
+                    },
+                );
                 self.feed(ControllerInput::Ask { ask, request });
-                self.asks.retain(|_, answer| !answer.is_closed());
+                self.asks.retain(|_, open| !open.answer.is_closed());
             }
             Request::Query(query) => query(self),
         }
@@ -336,7 +366,7 @@ impl ControlDriver {
             ControllerOutput::Propose { proposal, command } => self.propose(proposal, command),
             ControllerOutput::Answer { ask, answer } => {
                 if let Some(asked) = self.asks.remove(&ask) {
-                    let _gone = asked.send(Ok(answer));
+                    let _gone = asked.answer.send(Ok(answer));
                 }
             }
             ControllerOutput::Note(notice) => self.log(&notice),
@@ -376,13 +406,30 @@ impl ControlDriver {
         }
     }
 
+    /// The history's name for whoever has caused a command.
+    fn author_of(&self, command: &Command) -> &str {
+        let Command::Promote {
+            service, account, ..
+        } = command
+        else {
+            return CONTROLLER;
+        };
+        let was_asked = matches!(
+            account.cause,
+            Cause::First | Cause::Switchover | Cause::Operator
+        );
+        let mut open = self.asks.values();
+        let asked = open.find(|open| was_asked && open.moves.as_ref() == Some(service));
+        asked.map_or(CONTROLLER, |asked| asked.actor.as_str())
+    }
+
     /// Submits a command. Consensus receives commands in the order of these calls.
     fn propose(&mut self, proposal: u64, command: Command) {
         let Some(lead) = &self.leads else { return };
         let term = lead.term;
         self.count_change(&command);
         let promotion = log_promotion(&self.consensus, &command);
-        let submitted = self.consensus.submit_own("controller", command);
+        let submitted = self.consensus.submit_own(self.author_of(&command), command);
         let server = self.consensus.id();
         self.pending.push(Box::pin(async move {
             let outcome = match submitted {

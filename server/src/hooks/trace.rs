@@ -107,7 +107,7 @@ fn details(state: &State, receipt: &Receipt, phase: Phase) -> Vec<Value> {
                 &Vec::from_iter(passed_over).join("; "),
             ),
         ],
-        Phase::Committed | Phase::Confirmed => Vec::new(),
+        Phase::Unblocked | Phase::Committed | Phase::Confirmed => Vec::new(),
     }
 }
 

@@ -70,8 +70,8 @@ impl Port {
             listings: &listings.borrow(),
             is_stale: self.listings.is_stale(),
         };
-        let (reply, code) = wire::reply(bytes, over_tcp, |question, reply| {
-            zone.answer(question, reply)
+        let (reply, code) = wire::reply(bytes, over_tcp, |question, most, reply| {
+            zone.answer(question, most, reply)
         })?;
         let (meters, method) = (
             self.listings.consensus.meters(),

@@ -3,7 +3,6 @@
 //! The words master and slave are part of this protocol, and appear only on its wire.
 
 mod connection;
-mod credentials;
 mod events;
 mod failover;
 mod glob;
@@ -24,9 +23,9 @@ use tokio::sync::{Semaphore, broadcast, watch};
 use tokio::time::{Instant, sleep};
 
 use super::accept;
+use super::credentials::{CredentialFiles, Sources};
 use crate::api::listings::{Listing, ListingCache, Listings};
 use crate::config::ports::Sentinel;
-use credentials::CredentialFiles;
 
 /// The Redis version whose answers this port gives. Clients choose their commands by it.
 const VERSION: &str = "7.0.0";
@@ -60,7 +59,14 @@ struct Port {
 
 /// Opens the port and serves it on the current runtime, with at most `files` connections.
 pub(crate) fn start(config: Sentinel, listings: ListingCache, files: usize) -> io::Result<()> {
-    let mut credentials = CredentialFiles::read(config.clone()).map_err(io::Error::other)?;
+    let sources = Sources {
+        table: "sentinel",
+        key: "password_file",
+        secrets_file: config.password_file.clone(),
+        secret_in: |line| line,
+        tls: config.tls.clone(),
+    };
+    let mut credentials = CredentialFiles::read(sources).map_err(io::Error::other)?;
     let listener = accept::listen(config.listen)?;
     let temporary = files.div_ceil(8);
     let port = Arc::new(Port {

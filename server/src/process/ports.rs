@@ -12,8 +12,8 @@ use super::threads::Threads;
 use super::{DRAIN_TIMEOUT, StartError};
 use crate::api::listings::ListingCache;
 use crate::config::ServerConfig;
-use crate::config::ports::{Dns, Sentinel};
-use crate::ports::{dns, sentinel};
+use crate::config::ports::{Consul, Dns, Sentinel};
+use crate::ports::{consul, dns, sentinel};
 
 const THREADS: usize = 2;
 
@@ -56,7 +56,21 @@ impl Protocol for Sentinel {
     }
 }
 
+impl Protocol for Consul {
+    const NAME: &str = "consul";
+    const FILES: usize = 32_768;
+
+    fn listen(&self) -> SocketAddr {
+        self.listen
+    }
+
+    fn start(self, listings: ListingCache, files: usize) -> BoxFuture<'static, io::Result<()>> {
+        async move { consul::start(self, listings, files) }.boxed()
+    }
+}
+
 pub(super) struct Ports {
+    consul: Port<Consul>,
     dns: Port<Dns>,
     sentinel: Port<Sentinel>,
 }
@@ -65,6 +79,7 @@ impl Ports {
     /// Closed ports. They will take their files from `api_slots`, the free connections of the API.
     pub(super) fn new(listings: &ListingCache, api_slots: &Arc<Semaphore>) -> Self {
         Self {
+            consul: Port::new(listings, api_slots),
             dns: Port::new(listings, api_slots),
             sentinel: Port::new(listings, api_slots),
         }
@@ -79,6 +94,7 @@ impl Ports {
                 Sentinel::NAME,
                 self.sentinel.set(config.sentinel.as_ref()).await,
             ),
+            (Consul::NAME, self.consul.set(config.consul.as_ref()).await),
         ];
         results
             .into_iter()
@@ -87,6 +103,7 @@ impl Ports {
     }
 
     pub(super) async fn close(&mut self) {
+        self.consul.close().await;
         self.dns.close().await;
         self.sentinel.close().await;
     }

@@ -74,7 +74,7 @@ pub(super) async fn follow(
                 inherited,
             } = in_effect.lock().apply(clock::wall());
             if !standing.borrow_and_update().names_primaries {
-                (config.dns, config.sentinel) = (None, None);
+                (config.consul, config.dns, config.sentinel) = (None, None, None);
             }
             let failed = ports.set(&config).await;
             let mut off = BTreeMap::from_iter(
@@ -187,6 +187,7 @@ impl InEffect {
             timing,
             sentinel,
             dns,
+            consul,
             keeping,
             access,
             backup,
@@ -212,6 +213,7 @@ impl InEffect {
             ("timing", old.timing != timing),
             ("sentinel", old.sentinel != sentinel),
             ("dns", old.dns != dns),
+            ("consul", old.consul != consul),
             ("storage", old.keeping != keeping),
             ("access", old.access != access),
         ];

@@ -22,23 +22,44 @@ use tokio::{
 const TIME_LIMIT: Duration = Duration::from_secs(5);
 /// With more callers than this, the clients of idle callers are closed.
 const CALLERS_KEPT: usize = 32;
-/// The maximum number of feeds. Each feed holds a copy of the records.
-const FEEDS_MAX: usize = 64;
+/// The maximum number of identities with an open web UI. Each has its own feed, because the
+/// overview depends on its rights.
+const PAGE_FEEDS_MAX: usize = 64;
 
 /// The kinds of request. Each kind has its own turns, so that none can delay another.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
+    /// A read of one service or node.
+    Lookup,
+    /// A read whose cost grows with the cluster.
     Read,
     Change,
     /// Any identity may send a large topology.
     Plan,
 }
 
-/// The most requests of each [`Lane`] that run at the same time. Each may hold a copy of the
-/// records.
-const AT_ONCE: [usize; 3] = [16, 4, 1];
+impl Lane {
+    const ALL: [Self; 4] = [Self::Lookup, Self::Read, Self::Change, Self::Plan];
 
-type FeedKey = (Option<(Principal, Fingerprint)>, Content);
+    /// The most requests that run at the same time: of all callers, and of one identity. Without
+    /// the second limit, a busy reader's requests would all be ahead of anybody else's.
+    fn at_once(self) -> (usize, usize) {
+        match self {
+            Self::Lookup => (64, 16),
+            // Each may hold a copy of the records.
+            Self::Read => (16, 4),
+            Self::Change => (4, 4),
+            Self::Plan => (1, 1),
+        }
+    }
+
+    pub(crate) fn is_read(self) -> bool {
+        matches!(self, Self::Lookup | Self::Read)
+    }
+}
+
+/// An identity and its key. None for all callers without one.
+type Identity = Option<(Principal, Fingerprint)>;
 
 pub(crate) struct Callers {
     /// The servers that `tenure ui` asks. A server asks itself.
@@ -49,8 +70,12 @@ pub(crate) struct Callers {
     /// By user agent. No identity gets an answer that was read for another one.
     clients: Mutex<BTreeMap<Option<String>, Arc<OnceCell<Client>>>>,
     /// By identity, not by address. A thousand machines may share one credentials file.
-    feeds: Mutex<BTreeMap<FeedKey, Feed>>,
-    turns: [Semaphore; 3],
+    page_feeds: Mutex<BTreeMap<Identity, Feed>>,
+    /// The feed of all `/v1/watch` streams. Every caller that is admitted may read all its records.
+    shared_feed: tokio::sync::Mutex<Option<Feed>>,
+    turns: [Semaphore; 4],
+    /// The turns that each identity has left, while it uses any.
+    own_turns: Mutex<BTreeMap<(Identity, Lane), Arc<Semaphore>>>,
 }
 
 impl Callers {
@@ -60,8 +85,10 @@ impl Callers {
             options,
             server_credentials: None,
             clients: Mutex::default(),
-            feeds: Mutex::default(),
-            turns: AT_ONCE.map(Semaphore::new),
+            page_feeds: Mutex::default(),
+            shared_feed: tokio::sync::Mutex::default(),
+            turns: Lane::ALL.map(|lane| Semaphore::new(lane.at_once().0)),
+            own_turns: Mutex::default(),
         }
     }
 
@@ -100,15 +127,32 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
+    fn identity(&self) -> Identity {
+        self.sender.as_ref().and_then(|sender| sender.key.clone())
+    }
+
+    /// A client with this caller's rights.
     async fn connect(&self, deadline: Duration) -> Result<Client, Error> {
+        let user_agent = self
+            .sender
+            .as_ref()
+            .and_then(|sender| sender.user_agent.clone());
+        self.connect_as(user_agent, deadline).await
+    }
+
+    /// Without a user agent, the client has the rights of the server itself.
+    async fn connect_as(
+        &self,
+        user_agent: Option<String>,
+        deadline: Duration,
+    ) -> Result<Client, Error> {
         let (mut servers, mut options) = (self.all.servers.clone(), self.all.options.clone());
         options.deadline = deadline;
         if let Some(sender) = &self.sender {
             // Linux connects to this host when the address is 0.0.0.0 or [::].
             servers = vec![sender.api.to_string()];
-            options.user_agent = sender.user_agent.clone();
-            // Without the name of a caller, the credentials file would give the rights of the
-            // server.
+            options.user_agent = user_agent;
+            // Only in a secure cluster does a sender have a user agent.
             let credentials = self
                 .all
                 .server_credentials
@@ -134,8 +178,14 @@ impl Caller {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let turn = timeout(TIME_LIMIT, self.all.turns[lane as usize].acquire()).await;
-        let _turn = turn.map_err(|_| busy())?;
+        let own = self.own_turns(lane);
+        let turn = async {
+            (
+                own.acquire().await,
+                self.all.turns[lane as usize].acquire().await,
+            )
+        };
+        let _turn = timeout(TIME_LIMIT, turn).await.map_err(|_| busy())?;
         if !matches!(lane, Lane::Change) {
             return Ok(operation(self.client().await?.ops()).await?);
         }
@@ -144,24 +194,40 @@ impl Caller {
         let client = self.connect(self.all.options.deadline).await?;
         let done = operation(client.ops()).await;
         tokio::spawn(client.close());
-        self.all.feeds.lock().values().for_each(Feed::refresh);
+        self.all.page_feeds.lock().values().for_each(Feed::refresh);
         Ok(done?)
     }
 
-    /// The feed that all streams of this caller's identity share.
-    pub(crate) async fn feed(&self, content: Content) -> Result<Feed, OpsError> {
-        let client = self.client().await?;
-        let key = (
-            self.sender.as_ref().and_then(|sender| sender.key.clone()),
-            content,
-        );
-        let mut feeds = self.all.feeds.lock();
+    fn own_turns(&self, lane: Lane) -> Arc<Semaphore> {
+        let mut all = self.all.own_turns.lock();
+        all.retain(|_, turns| Arc::strong_count(turns) > 1);
+        let own = all.entry((self.identity(), lane));
+        own.or_insert_with(|| Arc::new(Semaphore::new(lane.at_once().1)))
+            .clone()
+    }
+
+    /// The feed of all records, which all callers share.
+    pub(crate) async fn shared_feed(&self) -> Result<Feed, OpsError> {
+        let mut shared = self.all.shared_feed.lock().await;
+        if let Some(feed) = shared.as_ref().filter(|feed| feed.runs()) {
+            return Ok(feed.clone());
+        }
+        let client = self.connect_as(None, TIME_LIMIT).await?;
+        Ok(shared
+            .insert(Feed::start(client.ops(), Content::Records))
+            .clone())
+    }
+
+    /// The feed that all pages of this caller's identity share.
+    pub(crate) async fn page_feed(&self) -> Result<Feed, OpsError> {
+        let (client, identity) = (self.client().await?, self.identity());
+        let mut feeds = self.all.page_feeds.lock();
         feeds.retain(|_, feed| feed.runs());
-        if feeds.len() >= FEEDS_MAX && !feeds.contains_key(&key) {
+        if feeds.len() >= PAGE_FEEDS_MAX && !feeds.contains_key(&identity) {
             return Err(busy());
         }
-        let start = || Feed::start(client.ops(), content);
-        Ok(feeds.entry(key).or_insert_with(start).clone())
+        let start = || Feed::start(client.ops(), Content::Page);
+        Ok(feeds.entry(identity).or_insert_with(start).clone())
     }
 
     /// Tells the web UI which buttons to show. The servers check each action anyway.

@@ -15,10 +15,10 @@ use std::{
     time::{Duration, Instant},
 };
 use tenure_client::{
-    WatchEvent,
-    ops::{NamedRecord, Ops, OpsError, OpsErrorKind},
+    Consistency, WatchEvent,
+    ops::{Ops, OpsError, OpsErrorKind, Watched},
 };
-use tenure_core::state::{Event, Filter, Key, Record, RecordKind, State};
+use tenure_core::state::{Event, Filter, Key, RecordKind};
 use tenure_core::values::ServiceName;
 use tokio::{
     sync::watch,
@@ -47,6 +47,7 @@ pub(crate) enum Content {
 
 #[derive(Clone)]
 pub(crate) struct Feed {
+    ops: Ops,
     rows: watch::Sender<Rows>,
     /// Signals the overview task to poll again, because its data is outdated.
     news: watch::Sender<()>,
@@ -56,6 +57,7 @@ impl Feed {
     /// Starts a feed on this thread. The feed ends some time after its last stream has closed.
     pub(crate) fn start(ops: Ops, content: Content) -> Self {
         let feed = Self {
+            ops: ops.clone(),
             rows: watch::Sender::default(),
             news: watch::Sender::default(),
         };
@@ -70,6 +72,7 @@ impl Feed {
             own.rows.send_modify(|rows| {
                 rows.reset(0);
                 rows.ended = Some(why);
+                rows.announce();
             });
         });
         feed
@@ -90,6 +93,10 @@ impl Feed {
         let mut idle = 0;
         while idle < seconds {
             sleep(Duration::from_secs(1)).await;
+            self.rows.send_if_modified(|rows| {
+                rows.sweep();
+                false
+            });
             idle = if self.rows.is_closed() { idle + 1 } else { 0 };
         }
     }
@@ -100,26 +107,31 @@ impl Feed {
             filter.kinds = RecordKind::ALL.into();
             filter.kinds.remove(&RecordKind::Instance);
         }
-        let (mut watch, mut state) = (ops.client().watch(&filter), State::default());
+        let (mut watch, mut watched) = (ops.client().watch(&filter), Watched::default());
         loop {
             match watch.next().await? {
                 WatchEvent::Snapshot { revision, records } => {
-                    let keys: Vec<Key> = records.iter().map(Record::key).collect();
-                    state = State::default();
-                    records.into_iter().for_each(|record| state.put(record));
-                    let all: Vec<Row> = keys.iter().filter_map(|key| row(&state, key)).collect();
+                    watched = Watched::default();
+                    let events = records.into_iter().map(|record| Event {
+                        key: record.key(),
+                        after: Some(record),
+                    });
+                    let keys = watched.apply(events).keys;
+                    let all: Vec<Row> = keys.iter().filter_map(|key| row(&watched, key)).collect();
                     self.rows.send_modify(|rows| {
                         rows.reset(revision.0);
                         all.into_iter().for_each(|row| rows.put(row));
+                        rows.announce();
                     });
                     self.refresh();
                 }
                 WatchEvent::Changes { revision, events } => {
-                    let keys = apply(&mut state, events);
-                    let all: Vec<Row> = keys.iter().filter_map(|key| row(&state, key)).collect();
+                    let keys = watched.apply(events).keys;
+                    let all: Vec<Row> = keys.iter().filter_map(|key| row(&watched, key)).collect();
                     self.rows.send_modify(|rows| {
                         (rows.revision, rows.current_at) = (Some(revision.0), Some(Instant::now()));
                         all.into_iter().for_each(|row| rows.put(row));
+                        rows.announce();
                     });
                     if keys
                         .iter()
@@ -160,21 +172,17 @@ impl Feed {
                 "no server has sent the state of the cluster. Run `tenure status` to see which servers answer",
             ));
         }
-        // The caller's previous server may be ahead of this one, so wait for the caller's revision.
-        // After a timeout, the stream starts with `reset`.
-        drop(
-            timeout(
-                REVISION_WITHIN,
-                rows.wait_for(|rows| rows.revision >= after),
-            )
-            .await,
-        );
+        self.catch_up(&mut rows, after).await?;
         if let Some(why) = &rows.borrow().ended {
             return Err(why.clone());
         }
         let reader = Reader::new(&rows.borrow(), services, after);
-        let events = futures::stream::unfold((rows, reader), |(mut rows, mut reader)| async move {
-            let text = next(&mut rows, &mut reader).await?;
+        self.rows.send_if_modified(|rows| {
+            rows.listen(&reader);
+            false
+        });
+        let events = futures::stream::unfold((rows, reader), |(rows, mut reader)| async move {
+            let text = next(&rows, &mut reader).await?;
             Some((Ok::<_, Infallible>(text), (rows, reader)))
         });
         Ok((
@@ -183,14 +191,50 @@ impl Feed {
         )
             .into_response())
     }
+
+    /// Waits for the caller's revision, because its previous server may be ahead of this one.
+    async fn catch_up(
+        &self,
+        rows: &mut watch::Receiver<Rows>,
+        after: Option<u64>,
+    ) -> Result<(), OpsError> {
+        let mut reaches = async |wanted: Option<u64>| {
+            let reached = rows.wait_for(|rows| rows.revision >= wanted || rows.ended.is_some());
+            timeout(REVISION_WITHIN, reached).await.is_ok()
+        };
+        if reaches(after).await {
+            return Ok(());
+        }
+        // A revision that not even the leader has is one of another cluster, and the stream starts
+        // with `reset`.
+        let filter = Filter {
+            kinds: [RecordKind::Settings].into(),
+            ..Filter::default()
+        };
+        let discovery = self.ops.client().discovery();
+        let latest = timeout(
+            REVISION_WITHIN,
+            discovery.list(&filter, Consistency::Linearizable),
+        );
+        if let Ok(Ok(latest)) = latest.await
+            && reaches(after.min(Some(latest.header.revision.0))).await
+        {
+            return Ok(());
+        }
+        let why = format!(
+            "this server has not reached revision {}, and would send an older state. Ask another server",
+            after.unwrap_or_default()
+        );
+        Err(OpsError::new(OpsErrorKind::Unreachable, why))
+    }
 }
 
 /// The next events of a stream. None when the feed has ended.
-async fn next(rows: &mut watch::Receiver<Rows>, reader: &mut Reader) -> Option<String> {
+async fn next(rows: &watch::Receiver<Rows>, reader: &mut Reader) -> Option<String> {
     let quiet = tokio::time::Instant::now() + PROGRESS_EVERY;
     loop {
         let text = {
-            let rows = rows.borrow_and_update();
+            let rows = rows.borrow();
             rows.ended.is_none().then(|| reader.portion(&rows))?
         };
         if !text.is_empty() {
@@ -199,52 +243,15 @@ async fn next(rows: &mut watch::Receiver<Rows>, reader: &mut Reader) -> Option<S
             return Some(text);
         }
         sleep(REST).await;
-        if let Ok(changed) = timeout_at(quiet, rows.changed()).await {
-            changed.ok()?;
-        }
+        let _due_anyway = timeout_at(quiet, reader.bell.notified()).await;
         if tokio::time::Instant::now() >= quiet {
             reader.ask_progress();
         }
     }
 }
 
-/// Applies changes. Returns their keys, and the keys of the records whose JSON repeats a part of
-/// them.
-fn apply(state: &mut State, events: Vec<Event>) -> BTreeSet<Key> {
-    let (mut keys, mut others) = (BTreeSet::new(), BTreeSet::new());
-    let endpoint = |state: &State, key: &Key| match state.get(key) {
-        Some(Record::Instance(instance)) => Some(instance.endpoint.clone()),
-        Some(_) | None => None,
-    };
-    for Event { key, after } in events {
-        let before = endpoint(state, &key);
-        match after {
-            Some(record) => state.put(record),
-            None => state.delete(&key),
-        }
-        if let Key::Node(node) = &key {
-            others.extend(
-                state
-                    .services_on(*node)
-                    .map(|service| Key::Instance(service.clone(), *node)),
-            );
-        } else if let Key::Assignment(name) = &key {
-            others.extend(
-                state
-                    .instances(name)
-                    .map(|instance| Key::Instance(name.clone(), instance.node)),
-            );
-            others.insert(Key::Service(name.clone()));
-        } else if let Some(name) = key.service().filter(|_| before != endpoint(state, &key)) {
-            others.extend([Key::Service(name.clone()), Key::Assignment(name.clone())]);
-        }
-        keys.insert(key);
-    }
-    keys.extend(others.into_iter().filter(|key| state.get(key).is_some()));
-    keys
-}
-
-fn row(state: &State, key: &Key) -> Option<Row> {
+fn row(watched: &Watched, key: &Key) -> Option<Row> {
+    let named = watched.named(key)?;
     Some(Row {
         key: format!("{key:?}"),
         audience: match key.service() {
@@ -252,7 +259,7 @@ fn row(state: &State, key: &Key) -> Option<Row> {
             None if matches!(key, Key::Pause(_)) => Audience::All,
             None => Audience::NoOthers,
         },
-        json: serde_json::to_string(&NamedRecord::of(state, key)?).ok()?,
-        is_removed: state.get(key).is_none(),
+        json: serde_json::to_string(&named).ok()?,
+        is_removed: named.record.is_none(),
     })
 }

@@ -12,8 +12,8 @@
 //!    the JSON schemas are derived from its type.
 //!
 //! All routes run on one thread of their own, because many open pages could otherwise delay the
-//! agents' heartbeats. All event streams of one caller share one watch (`feed.rs`), and one task
-//! asks the leader for the status and the forecasts on behalf of all of that caller's browser tabs
+//! agents' heartbeats. All streams of `/v1/watch` share one watch (`feed.rs`), and one task
+//! asks the leader for the status and the forecasts on behalf of all browser tabs of one caller
 //! (`overview.rs`).
 
 mod callers;

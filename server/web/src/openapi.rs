@@ -91,28 +91,27 @@ impl Api {
         inline.inline_subschemas = true;
         let parameters = P::json_schema(&mut inline.into_generator()).into();
         let answer = self.answers.subschema_for::<A>().into();
-        self.describe(
-            matches!(lane, Lane::Read),
-            path,
-            summary,
-            parameters,
-            answer,
-        );
+        self.describe(lane.is_read(), path, summary, parameters, answer);
     }
 
     fn route(&mut self, lane: Lane, path: &str, prepare: Prepare) {
-        let is_read = matches!(lane, Lane::Read);
+        let is_read = lane.is_read();
         let handler = move |Extension(caller): Extension<Caller>,
                             in_path: InPath,
                             uri: Uri,
                             body: Bytes| async move {
-            let given = if is_read {
-                query(in_path, &uri).map(Given::Query)
+            let (given, is_stale) = if is_read {
+                let (uri, is_stale) = query(in_path, &uri).map_err(failed)?;
+                (Given::Query(uri), is_stale)
             } else {
-                object(in_path, &uri, &body).map(Given::Object)
+                (
+                    Given::Object(object(in_path, &uri, &body).map_err(failed)?),
+                    false,
+                )
             };
-            let operation = given.and_then(|given| prepare(given)).map_err(failed)?;
-            caller.run(lane, operation).await.map_err(failed)
+            let operation = prepare(given).map_err(failed)?;
+            let run = |ops: Ops| operation(if is_stale { ops.stale() } else { ops });
+            caller.run(lane, run).await.map_err(failed)
         };
         let route = if is_read { get(handler) } else { post(handler) };
         self.router = std::mem::take(&mut self.router).route(&format!("/v1/{path}"), route);
@@ -142,6 +141,11 @@ impl Api {
                 !is_parameter
             });
         }
+        let stale =
+            "Answer from this server's own records, even without a quorum. They may be of any age.";
+        parameters.extend(is_read.then(|| {
+            json!({ "name": "stale", "in": "query", "required": false, "description": stale, "schema": { "type": "boolean" } })
+        }));
         let mut operation = json!({
             "operationId": path.replace(['/', '-'], "_").replace('{', "by_").replace('}', ""),
             "summary": summary,
@@ -206,13 +210,22 @@ impl Api {
 
 type InPath = Result<RawPathParams, RawPathParamsRejection>;
 
-/// An address whose query also has the parameters of the path.
-fn query(in_path: InPath, uri: &Uri) -> Result<Uri, OpsError> {
-    let mut all = format!("/?{}", uri.query().unwrap_or_default());
+/// An address whose query also has the parameters of the path, and whether it asked for `stale`.
+fn query(in_path: InPath, uri: &Uri) -> Result<(Uri, bool), OpsError> {
+    let (mut all, mut is_stale) = ("/?".to_owned(), false);
+    for pair in uri.query().unwrap_or_default().split('&') {
+        match pair.split_once('=').unwrap_or((pair, "")) {
+            ("stale", value @ ("" | "true" | "false")) => is_stale = value != "false",
+            ("stale", _) => {
+                return Err(invalid(format!("{pair}: the value must be true or false")));
+            }
+            (_, _) => all += &format!("&{pair}"),
+        }
+    }
     for (name, value) in &in_path.map_err(invalid)? {
         all += &format!("&{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC));
     }
-    all.parse().map_err(invalid)
+    Ok((all.parse().map_err(invalid)?, is_stale))
 }
 
 /// The JSON object of a body, with the parameters of the path.

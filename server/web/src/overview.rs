@@ -95,7 +95,10 @@ impl Overview<'_> {
             is_removed: record.is_null(),
         };
         if !self.rows.borrow().has(&row) {
-            self.rows.send_modify(|rows| rows.put(row));
+            self.rows.send_modify(|rows| {
+                rows.put(row);
+                rows.announce();
+            });
         }
     }
 

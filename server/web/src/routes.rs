@@ -2,9 +2,7 @@
 
 use crate::{
     callers::{Caller, Lane},
-    failed,
-    feed::Content,
-    invalid,
+    failed, invalid,
     openapi::Api,
     refused,
 };
@@ -140,18 +138,18 @@ fn limit(given: Option<NonZeroU32>, default: u32) -> u32 {
 
 #[rustfmt::skip]
 fn operations(api: &mut Api) {
-    use Lane::{Change, Read};
+    use Lane::{Change, Lookup, Read};
     api.add(Read, "status", "The health of the cluster, with each primary, the servers and every problem", |ops, Nothing {}| async move { ops.status().await });
-    api.add(Read, "primary/{service}", "The primary of a service", |ops, request: OfService| async move { ops.primary(&request.service).await });
+    api.add(Lookup, "primary/{service}", "The primary of a service", |ops, request: OfService| async move { ops.primary(&request.service).await });
     api.add(Read, "explain/{service}", "What Tenure is doing about a service, or why it is not failing over", |ops, request: OfService| async move { ops.explain(&request.service).await });
     api.add(Read, "what-if/node/lost/{node}", "What the leader would decide if a node were lost now", |ops, request: OfNode| async move { ops.what_if_lost(&request.node.0).await });
     api.add(Read, "what-if/zone/lost/{zone}", "What would happen if all nodes of a zone were lost now", |ops, request: OfZone| async move { ops.what_if_zone_lost(&request.zone).await });
     api.add(Read, "receipts", "The latest changes of primary, newest first", |ops, request: Receipts| async move { ops.receipts(request.service.as_deref(), limit(request.limit, 10).min(1_000)).await });
     api.add(Read, "history", "The latest changes, newest first", |ops, request: History| async move { ops.history(limit(request.limit, 50)).await });
     api.add(Read, "services", "All services", |ops, Nothing {}| async move { ops.services().await });
-    api.add(Read, "services/{service}", "One service with its instances", |ops, request: OfService| async move { ops.service(&request.service).await });
+    api.add(Lookup, "services/{service}", "One service with its instances", |ops, request: OfService| async move { ops.service(&request.service).await });
     api.add(Read, "nodes", "All nodes", nodes);
-    api.add(Read, "nodes/{node}", "One node with its instances", |ops, request: OfNode| async move { ops.node(&request.node.0).await });
+    api.add(Lookup, "nodes/{node}", "One node with its instances", |ops, request: OfNode| async move { ops.node(&request.node.0).await });
     api.add(Read, "cluster", "The settings of the cluster, and all pauses", |ops, Nothing {}| async move { ops.cluster().await });
     api.add(Read, "balance", "How many primaries each node has, and the switchovers that would balance them",
         |ops, Nothing {}| async move { ops.balance().await });
@@ -161,7 +159,7 @@ fn operations(api: &mut Api) {
     api.add(Read, "raft/digest", "The digest of each server's state", |ops, Nothing {}| async move { ops.digests().await });
     api.add(Read, "copies/status", "How many items lack copies, and the progress of the repair", |ops, request: OfAnyService| async move { ops.copies_status(request.service.as_deref()).await });
     api.add(Read, "copies/list", "Items with the state of each copy", items);
-    api.add(Read, "copies/locate", "The addresses to read an item from, and to write it to", |ops, request: Locate| async move { ops.locate(request.service.as_deref(), request.item.0, request.zone.as_deref()).await });
+    api.add(Lookup, "copies/locate", "The addresses to read an item from, and to write it to", |ops, request: Locate| async move { ops.locate(request.service.as_deref(), request.item.0, request.zone.as_deref()).await });
     api.add(Read, "copies/obstacles/{node}", "The items that prevent the drain or the removal of a node", |ops, request: Obstacles| async move { ops.obstacles(&request.node.0, limit(request.limit, 20)).await });
     api.add(Read, "copies/rebalance", "What a rebalance would move", |ops, request: OfAnyService| async move { ops.rebalance_dry_run(request.service.as_deref()).await });
     api.add(Lane::Plan, "plan", "The steps that bring the cluster to a topology; this changes nothing", plan);
@@ -255,7 +253,7 @@ pub(crate) fn router() -> Router {
     let (router, described) = api.finish();
     let described = get(move || std::future::ready(Json(described.clone())));
     let live = async |Extension(caller): Extension<Caller>| {
-        let feed = caller.feed(Content::Page).await.map_err(failed)?;
+        let feed = caller.page_feed().await.map_err(failed)?;
         feed.stream(BTreeSet::new(), None).await.map_err(failed)
     };
     let about =
@@ -310,9 +308,5 @@ async fn watch(caller: Caller, uri: Uri, headers: HeaderMap) -> Result<Response,
             }
         }
     }
-    caller
-        .feed(Content::Records)
-        .await?
-        .stream(services, after)
-        .await
+    caller.shared_feed().await?.stream(services, after).await
 }

@@ -184,7 +184,7 @@ const Reviewed = ({ receipt }) => html`
 // The server marks every open receipt up to the epoch, so an earlier loss would go unseen unless the dialog lists them all.
 function Review({ service, epoch }) {
   const receipts = useRead(`/v1/receipts?service=${service}&limit=32`, 2000);
-  const marked = receipts.data?.filter((it) => it.epoch <= epoch && say.needsReview(it)) ?? [];
+  const marked = receipts.data?.filter((it) => it.epoch <= epoch && it.is_open) ?? [];
   const hasLater = receipts.data?.some((it) => it.epoch > epoch && say.isFailover(it));
   const isSeveral = marked.length > 1;
   const epochs = marked.map((it) => say.inEra(it.epoch)).reverse().join(', ');

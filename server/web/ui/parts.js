@@ -251,7 +251,7 @@ export const Changes = ({ receipts, named }) => html`
     cells=${(it) => [
       html`<a href="/change/${it.service}/${it.epoch}"><b>${it.from ?? 'nobody'} → ${it.to}</b></a><small>${named && `${it.service}, `}${epochLabel(it.epoch)}</small>`,
       when(it.stamp_ms),
-      html`${say.cause(it)}<small>${say.needsReview(it) ? 'not reviewed yet' : it.reviewed && 'reviewed'}</small>`,
+      html`${say.cause(it)}<small>${it.is_open ? 'not reviewed yet' : it.reviewed && 'reviewed'}</small>`,
       html`<${Mark} level=${say.lossLevel(it)}>${say.loss(it)}<//>`,
       !it.from ? null : it.timeline.confirmed_ms === null ? 'unknown' : say.length(it.timeline.confirmed_ms),
     ]} />`;

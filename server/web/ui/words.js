@@ -39,7 +39,11 @@ export const healthLevel = (health) => ({ healthy: 'ok', starting: 'moving', fai
 
 export const isFailover = ({ cause }) => ['exited', 'node_lost', 'agent_lost', 'stuck', 'one_way_partition', 'cut_off'].includes(cause);
 
-export const cause = ({ cause, from }) => ({
+const stopped = (evidence) => evidence.find(({ code }) => code === 'stopped')?.values.why;
+
+export const cause = ({ cause, from, evidence }) => ({
+  lease: `The agent on ${from} stopped the primary, because its lease had run out`,
+  restart: `An operator ordered a restart of the primary on ${from}`,
   first: 'The service had no primary yet',
   exited: `The process on ${from} exited`,
   node_lost: `The node ${from} stopped responding`,
@@ -51,7 +55,7 @@ export const cause = ({ cause, from }) => ({
   switchover: 'An operator asked for a switchover',
   drain: `${from} was drained or stopped`,
   operator: 'An operator asked for a failover',
-})[cause] ?? cause;
+})[stopped(evidence) ?? cause] ?? cause;
 
 export const fence = ({ fence, from }) => ({
   nobody: 'There was no primary to stop.',
@@ -64,13 +68,6 @@ export const fence = ({ fence, from }) => ({
 const cameBack = ({ returned }) => ['ahead', 'diverged'].includes(returned?.rejoin);
 const notCompared = ({ returned }) => returned?.rejoin === 'not_compared';
 const leftBehind = ({ evidence }) => evidence.some(({ code }) => code === 'left_behind');
-const hasArchiveGap = ({ evidence }) => evidence.some(({ code, values }) => code === 'left_behind' && values.kind === 'unarchived_wal');
-
-// Whether a review would mark this receipt. With a narrower rule than `Receipt::is_open`, a review would clear a warning that nobody saw.
-export function needsReview(it) {
-  const hasSetDataAside = cameBack(it) || notCompared(it) || it.set_aside?.length > 0;
-  return !it.reviewed && (isFailover(it) || !it.completeness.lossless || hasArchiveGap(it) || hasSetDataAside);
-}
 
 export const lossLevel = (it) => (!it.completeness.lossless ? 'critical' : cameBack(it) || leftBehind(it) ? 'warning' : 'ok');
 export const loss = (it) => (!it.completeness.lossless ? 'Acknowledged writes may be lost' : cameBack(it) ? 'No acknowledged write lost, but later ones were'

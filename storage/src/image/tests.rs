@@ -90,6 +90,7 @@ fn node(id: u64, weight: u32) -> Record {
         created: Revision(1),
         modified: Revision(1),
         replaced: None,
+        proxies: None,
     }))
 }
 

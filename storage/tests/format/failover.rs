@@ -199,7 +199,7 @@ fn compared() -> Command {
     }
 }
 
-fn commands_of_level_2() -> [(&'static str, Command); 3] {
+fn commands_of_level_2() -> [(&'static str, Command); 4] {
     let bounded = Command::SetMembers {
         service: name(),
         epoch: Epoch(7),
@@ -217,6 +217,17 @@ fn commands_of_level_2() -> [(&'static str, Command); 3] {
     [
         ("SetMembers with bounds", bounded),
         ("NoteSetAside", noted),
+        (
+            "NoteProxies",
+            Command::NoteProxies {
+                node: NodeId(3),
+                proxies: vec![tenure_core::records::ProxyRecord {
+                    service: "redis-server".parse().expect("a name"),
+                    role: tenure_core::records::InstanceRole::Primary,
+                    listen: Note::truncated("10.0.0.3:6380"),
+                }],
+            },
+        ),
         ("ReportInstance with a comparison", compared()),
     ]
 }
@@ -243,6 +254,7 @@ fn records_of_level_2() -> [Record; 3] {
         reason: note(""),
         created: Revision(3),
         modified: Revision(8),
+        proxies: None,
         replaced: Some(Replacement {
             at: Revision(7),
             last: Incarnation(4),

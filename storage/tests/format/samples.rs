@@ -99,6 +99,7 @@ pub fn report() -> Report {
             is_cut_short: false,
             left_behind: None,
             sameness: None,
+            ruled_out: None,
             in_the_way: None,
             run: None,
             restart: None,
@@ -482,6 +483,7 @@ pub fn records() -> Vec<Record> {
             created,
             modified,
             replaced: None,
+            proxies: None,
         })),
         Record::Service(Arc::new(Service {
             name: service("redis-server"),

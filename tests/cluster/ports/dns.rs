@@ -21,7 +21,13 @@ const ANSWERS: &[(&str, &str)] = &[
     ("named.service.tenure", "CNAME web.example."),
     ("named.service.tenure SRV", "SRV 0 100 80 web.example."),
     ("web.service.tenure", "ANSWER: 14,"),
-    ("+noedns +ignore web.service.tenure SRV", "flags: qr aa tc rd;"),
+    ("+noedns +ignore web.service.tenure SRV", "flags: qr aa tc rd;|ANSWER: 10,"),
+    ("+bufsize=8192 +ignore many.service.tenure SRV", "flags: qr aa tc rd;|ANSWER: 17|(UDP)"),
+    ("+bufsize=8192 +ignore many.service.tenure", "flags: qr aa rd;|ANSWER: 400,|(UDP)"),
+    ("+tcp many.service.tenure SRV", "ANSWER: 400,|ADDITIONAL: 401|db-419.many.instance.tenure. 0 IN A 10.1.1.143"),
+    ("+edns=1 +noednsneg web.service.tenure", "BADVERS|ANSWER: 0,|EDNS: version: 0"),
+    ("+dnssec +ednsflags=0x40 +ednsopt=100 web.service.tenure", "ANSWER: 14,|EDNS: version: 0, flags: do; udp: 1232 ;;"),
+    ("web.service.tenure TYPE1000", EMPTY),
     ("+noedns web.service.tenure SRV", "ANSWER: 14,|ADDITIONAL: 14|(TCP)"),
     ("tenure SOA", "ANSWER: 1,"),
     ("redis-server.service.tenure AAAA", EMPTY),
@@ -30,7 +36,7 @@ const ANSWERS: &[(&str, &str)] = &[
     ("service.tenure", EMPTY),
     ("nothing.service.tenure", "NXDOMAIN|AUTHORITY: 1"),
     ("example.com", "REFUSED"),
-    ("+opcode=update tenure", "NOTIMP"),
+    ("+opcode=update tenure", "NOTIMP|EDNS: version: 0"),
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -50,6 +56,14 @@ async fn names_have_the_records_of_usable_instances() {
     )
     .await;
     rig.add("named", peers, &["web.example:80"]).await;
+    let many =
+        Vec::from_iter((0..400).map(|number| format!("10.1.{}.{}:80", number / 256, number % 256)));
+    rig.add(
+        "many",
+        peers,
+        &Vec::from_iter(many.iter().map(String::as_str)),
+    )
+    .await;
     rig.report("web", 4, Health::Failing).await;
     let server = rig.dns[0];
 

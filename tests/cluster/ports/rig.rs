@@ -94,7 +94,14 @@ impl Rig {
                 Note::default(),
             );
             active.await.expect("active");
-            self.report(service, node.id.0, Health::Healthy).await;
+            let report = Report {
+                health: Health::Healthy,
+                ..Report::default()
+            };
+            admin
+                .report(service, node.member(), report)
+                .await
+                .expect("reported");
         }
     }
 

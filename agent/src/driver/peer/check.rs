@@ -3,11 +3,14 @@
 use hyper::{HeaderMap, Request};
 use tenure_core::failover::Presence;
 use tenure_core::values::Endpoint;
+use tenure_proto::net::Wire;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::super::StoreError;
 use super::super::process::program::{CommandSpec, run};
+use super::super::settings::Tls;
+use super::grpc;
 use super::settings::{Check, Settings};
 
 const OUTPUT_MAX: usize = 64 * 1024;
@@ -42,7 +45,21 @@ pub(super) async fn check(settings: &Settings) -> Result<Checked, Failed> {
                 path,
                 host,
                 load_header,
-            } => get(endpoint, path, host, load_header.as_deref()).await,
+                tls,
+            } => {
+                let wire = open(endpoint, tls.as_ref(), b"http/1.1").await?;
+                get(wire, endpoint, path, host, load_header.as_deref()).await
+            }
+            Check::Grpc {
+                endpoint,
+                service,
+                tls,
+            } => {
+                let wire = open(endpoint, tls.as_ref(), b"h2").await?;
+                let asked = grpc::check(wire, endpoint, service, tls.is_some()).await;
+                let failed = |why| Failed::new(Presence::Running, format!("{endpoint}: {why}"));
+                asked.map(|()| Checked { load: None }).map_err(failed)
+            }
             Check::Command(program) => command(program, settings).await,
         }
     };
@@ -70,7 +87,38 @@ async fn connect(endpoint: &Endpoint) -> Result<TcpStream, Failed> {
         })
 }
 
+/// Connects, and with `tls` agrees on this protocol.
+async fn open(
+    endpoint: &Endpoint,
+    tls: Option<&Tls>,
+    protocol: &[u8],
+) -> Result<Box<dyn Wire>, Failed> {
+    let stream = connect(endpoint).await?;
+    let Some(tls) = tls else {
+        return Ok(Box::new(stream));
+    };
+    let failed = |why: &dyn std::fmt::Display| {
+        Failed::new(
+            Presence::Running,
+            format!("TLS to {endpoint} failed: {why}"),
+        )
+    };
+    let host = endpoint.host().trim_matches(['[', ']']).to_owned();
+    let name = match &tls.server_name {
+        Some(name) => name.clone(),
+        None => host.try_into().map_err(|why| failed(&why))?,
+    };
+    // The check goes on for months, and its certificates are renewed meanwhile.
+    tls.has_changed();
+    let connector = tls.connector();
+    let secured = connector
+        .with_alpn(vec![protocol.to_vec()])
+        .connect(name, stream);
+    Ok(Box::new(secured.await.map_err(|why| failed(&why))?))
+}
+
 async fn get(
+    wire: Box<dyn Wire>,
     endpoint: &Endpoint,
     path: &str,
     host: &str,
@@ -78,14 +126,13 @@ async fn get(
 ) -> Result<Checked, Failed> {
     let failed =
         |error: hyper::Error| Failed::new(Presence::Running, format!("{endpoint}: {error}"));
-    let stream = connect(endpoint).await?;
     let request = Request::get(path)
         .header("host", host)
         .header("connection", "close")
         .header("user-agent", "tenure")
         .body(String::new())
         .map_err(|error| Failed::new(Presence::Running, error))?;
-    let answer = tenure_proto::net::request(stream, request)
+    let answer = tenure_proto::net::request(wire, request)
         .await
         .map_err(failed)?;
     let status = answer.status;

@@ -2,6 +2,7 @@
 //! requests.
 
 mod check;
+mod grpc;
 mod settings;
 
 use std::convert::Infallible;
@@ -47,10 +48,12 @@ struct Hysteresis {
     serves: Option<bool>,
     in_a_row: u32,
     went_well: bool,
+    has_failed: bool,
 }
 
 impl Hysteresis {
     fn count(&mut self, well: bool, rise: u32, fall: u32) {
+        self.has_failed |= !well;
         if well == self.went_well {
             self.in_a_row = self.in_a_row.saturating_add(1);
         } else {
@@ -66,7 +69,9 @@ impl Hysteresis {
         match self.serves {
             Some(true) => Health::Healthy,
             Some(false) => Health::Failing,
-            None => Health::Starting,
+            None if self.has_failed => Health::Starting,
+            // If all agents restart together, `Starting` would leave the service without a route.
+            None => Health::Unknown,
         }
     }
 }
@@ -201,8 +206,8 @@ mod tests {
             };
             checks.chars().map(count).collect()
         };
-        use Health::{Failing, Healthy, Starting};
-        assert_eq!(feed("+-+"), [Starting; 3]);
+        use Health::{Failing, Healthy, Starting, Unknown};
+        assert_eq!(feed("+-+"), [Unknown, Starting, Starting]);
         assert_eq!(feed("+--+"), [Healthy; 4]);
         assert_eq!(feed("---"), [Healthy, Healthy, Failing]);
         assert_eq!(feed("+-++"), [Failing, Failing, Failing, Healthy]);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use tenure_core::values::{Endpoint, Period};
 
-use super::super::settings::{program, typed, within};
+use super::super::settings::{Tls, TlsSettings, program, typed, within};
 use super::super::{InstanceAt, SettingsError};
 
 /// The table as the operator writes it.
@@ -19,6 +19,9 @@ struct RawSettings {
     /// The value of the header `Host`. By default the endpoint.
     host: Option<String>,
     load_header: Option<String>,
+    /// The service that a check over gRPC asks about. By default the whole server.
+    grpc_service: Option<String>,
+    tls: Option<TlsSettings>,
     program: Option<Vec<String>>,
     #[serde(default = "within_usually")]
     within: Period,
@@ -50,6 +53,8 @@ fn fall_usually() -> u32 {
 #[serde(rename_all = "lowercase")]
 enum Kind {
     Http,
+    Https,
+    Grpc,
     Tcp,
     Command,
 }
@@ -64,6 +69,13 @@ pub(super) enum Check {
         host: String,
         /// The header that holds the load, a number.
         load_header: Option<String>,
+        tls: Option<Tls>,
+    },
+    /// The peer is healthy if gRPC's standard health service says `SERVING`.
+    Grpc {
+        endpoint: Endpoint,
+        service: String,
+        tls: Option<Tls>,
     },
     /// The peer is healthy if it accepts a connection.
     Tcp(Endpoint),
@@ -105,22 +117,48 @@ impl Settings {
     }
 }
 
-fn check(instance: &InstanceAt, raw: RawSettings) -> Result<Check, SettingsError> {
-    let http = [
-        ("path", raw.path.is_some()),
-        ("host", raw.host.is_some()),
-        ("load_header", raw.load_header.is_some()),
+/// Refuses a key that this kind of check would ignore.
+fn refuse_unused(raw: &RawSettings) -> Result<(), SettingsError> {
+    const WEB: (&[Kind], &str) = (&[Kind::Http, Kind::Https], r#""http" or "https""#);
+    let keys = [
+        ("path", raw.path.is_some(), WEB),
+        ("host", raw.host.is_some(), WEB),
+        ("load_header", raw.load_header.is_some(), WEB),
+        (
+            "grpc_service",
+            raw.grpc_service.is_some(),
+            (&[Kind::Grpc], r#""grpc""#),
+        ),
+        (
+            "tls",
+            raw.tls.is_some(),
+            (&[Kind::Https, Kind::Grpc], r#""https" or "grpc""#),
+        ),
+        (
+            "program",
+            raw.program.is_some(),
+            (&[Kind::Command], r#""command""#),
+        ),
     ];
-    let only = |kind: &str, keys: &[(&str, bool)]| match keys.iter().find(|(_, set)| *set) {
-        Some((key, _)) => Err(SettingsError(format!(
-            "{key} is only allowed with check = {kind:?}"
-        ))),
-        None => Ok(()),
-    };
+    let mut unused = keys
+        .iter()
+        .filter(|(_, is_set, (kinds, _))| *is_set && !kinds.contains(&raw.check));
+    unused.next().map_or(Ok(()), |(key, _, (_, kinds))| {
+        Err(SettingsError(format!(
+            "{key} is only allowed with check = {kinds}"
+        )))
+    })
+}
+
+fn check(instance: &InstanceAt, raw: RawSettings) -> Result<Check, SettingsError> {
+    refuse_unused(&raw)?;
     let endpoint = raw.endpoint.unwrap_or(instance.endpoint.clone());
+    let tls = raw.tls.map(Tls::load).transpose()?;
     match raw.check {
-        Kind::Http => {
-            only("command", &[("program", raw.program.is_some())])?;
+        Kind::Https if tls.is_none() => Err(SettingsError(
+            "check = \"https\" needs the CA of the peer's certificate. Set tls = { ca_file = \"...\" }".to_owned(),
+        )),
+        Kind::Http | Kind::Https => {
             let path = raw.path.unwrap_or("/".to_owned());
             if !path.starts_with('/') || path.contains(char::is_whitespace) {
                 return Err(SettingsError(format!(
@@ -132,20 +170,19 @@ fn check(instance: &InstanceAt, raw: RawSettings) -> Result<Check, SettingsError
                 endpoint,
                 path,
                 load_header: raw.load_header,
+                tls,
             })
         }
-        Kind::Tcp => {
-            only("command", &[("program", raw.program.is_some())])?;
-            only("http", &http)?;
-            Ok(Check::Tcp(endpoint))
-        }
-        Kind::Command => {
-            only("http", &http)?;
-            Ok(Check::Command(program(
-                "program",
-                raw.program.unwrap_or_default(),
-            )?))
-        }
+        Kind::Grpc => Ok(Check::Grpc {
+            endpoint,
+            service: raw.grpc_service.unwrap_or_default(),
+            tls,
+        }),
+        Kind::Tcp => Ok(Check::Tcp(endpoint)),
+        Kind::Command => Ok(Check::Command(program(
+            "program",
+            raw.program.unwrap_or_default(),
+        )?)),
     }
 }
 
@@ -165,7 +202,7 @@ mod tests {
             ("", "missing field `check`"),
             (
                 "check = 'ping'",
-                "unknown variant, expected one of `http`, `tcp`, `command`",
+                "unknown variant, expected one of `http`, `https`, `grpc`, `tcp`, `command`",
             ),
             (
                 "check = 'tcp'\npath = '/'",
@@ -178,6 +215,11 @@ mod tests {
             (
                 "check = 'http'\npath = 'x'",
                 "path = \"x\" must begin with '/'",
+            ),
+            ("check = 'https'", "Set tls = { ca_file"),
+            (
+                "check = 'http'\ntls.ca_file = 'a'",
+                "tls is only allowed with check = \"https\" or \"grpc\"",
             ),
             ("check = 'command'", "program = [] names no program"),
             (

@@ -87,6 +87,9 @@ fn of_assignment(state: &State, now: &AssignmentView, before: Option<&Record>) -
 
 fn of_instance(now: &InstanceView) -> String {
     let mut text = format!("{} at {}", now.health, now.endpoint);
+    if !now.takes_requests {
+        text += ", takes no requests";
+    }
     if let Some((role, epoch)) = now.role.as_ref().zip(now.role_epoch) {
         text += &format!(", reports being {role} in epoch {epoch:#}");
     }

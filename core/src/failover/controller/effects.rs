@@ -27,6 +27,8 @@ pub(crate) enum Proposal {
     Absence,
     /// Reports of instances.
     Reports(Vec<(ServiceName, NodeId)>),
+    /// The proxies of a node.
+    Proxies(NodeId),
     /// An addition to a receipt.
     Receipt(ServiceName),
     /// A change to the copies of a service.

@@ -13,6 +13,7 @@ pub(crate) struct Heard<'a> {
     /// The status of each instance, in the order of the nodes' ids. None if no agent has reported
     /// it lately.
     pub statuses: Vec<(NodeId, Option<&'a InstanceStatus>)>,
+    cluster: &'a Cluster,
 }
 
 impl<'a> Heard<'a> {
@@ -20,19 +21,11 @@ impl<'a> Heard<'a> {
         let service = ctx.state.services().get(name)?;
         let status = |node| {
             let known = cluster.members.member(ctx.member(node)?)?;
-            // A peer or a slow service has a long lease, so that a pause moves nothing. The health
-            // must not wait for it.
-            let (lease, heartbeat) = ctx.tempo(known.is_fast);
-            let fresh = if known.is_fast {
-                lease.0
-            } else {
-                heartbeat.0.saturating_mul(3)
-            };
             // A storage node is a part of its agent, and ends with it.
             let has_ended = service.kind() == ServiceKind::Copies && known.has_hung_up();
             known
                 .status(name)
-                .filter(|_| known.silent(ctx.now).0 < fresh && !has_ended)
+                .filter(|_| known.is_fresh(ctx) && !has_ended)
         };
         let nodes = ctx
             .state
@@ -43,6 +36,21 @@ impl<'a> Heard<'a> {
             ctx,
             service,
             statuses: nodes.map(|node| (node, status(node))).collect(),
+            cluster,
+        })
+    }
+
+    /// The nodes whose agents are heard, but have stopped reporting this service.
+    pub fn left_out(&self) -> impl Iterator<Item = NodeId> {
+        let (ctx, name) = (self.ctx, &self.service.name);
+        let unreported = self.statuses.iter().filter(|(_, status)| status.is_none());
+        unreported.map(|(node, _)| *node).filter(move |node| {
+            let known = ctx
+                .member(*node)
+                .and_then(|member| self.cluster.members.member(member));
+            let instance = ctx.state.instance(name, *node);
+            known.is_some_and(|known| known.is_fresh(ctx) && known.status(name).is_none())
+                && instance.is_some_and(|instance| instance.report.facts.from_agent)
         })
     }
 

@@ -311,6 +311,7 @@ impl LeaderState {
                 });
             }
             Some(Proposal::Reports(instances)) => self.reports.on_outcome(&instances),
+            Some(Proposal::Proxies(node)) => self.reports.on_proxies_outcome(node),
             Some(Proposal::Receipt(service)) => self.reports.on_receipt_outcome(&service),
             Some(Proposal::Copies(service, purpose)) => {
                 if let Some(copies) = self.copies.get_mut(&service) {

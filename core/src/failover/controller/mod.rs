@@ -206,6 +206,22 @@ impl Controller {
         Some(self.leader.as_ref()?.cluster.hearing(ctx))
     }
 
+    /// The part of [`Self::hearing`] that is about one node.
+    #[must_use]
+    pub fn hearing_of(
+        &self,
+        now: Moment,
+        wall: Timestamp,
+        state: &State,
+        node: &crate::records::NodeRef,
+    ) -> Option<Vec<Hearing>> {
+        let (ctx, leader) = (self.context(now, wall, state), self.leader.as_ref()?);
+        let heard = state
+            .find_node(node)
+            .and_then(|node| leader.cluster.hearing_of(ctx, node));
+        Some(Vec::from_iter(heard))
+    }
+
     /// Checks whether a command may be proposed. A second agent must not take over a node whose
     /// agent is still heard: such a command is rejected. None when this server does not lead.
     pub fn admit(

@@ -6,8 +6,9 @@ use super::{
     effects::{Effects, Proposal},
     service::View,
 };
-use crate::failover::controller::times::LOAD_EVERY;
-use crate::records::{Health, Instance, InstanceFacts, Report, Uncarried, Verification};
+use crate::failover::ProxyStatus;
+use crate::failover::controller::times::{LOAD_EVERY, routed_in_silence};
+use crate::records::{Health, Instance, InstanceFacts, Report, RuledOut, Uncarried, Verification};
 use crate::state::Command;
 use crate::values::limits::BATCH_COMMANDS_MAX;
 use crate::values::{Member, Millis, Moment, NodeId, Note, ServiceName};
@@ -24,6 +25,8 @@ pub(super) struct Reports {
     proposed: BTreeSet<InstanceKey>,
     /// Services for which the old primary's return is proposed and has no outcome yet.
     returning: BTreeSet<ServiceName>,
+    /// Nodes whose proxies are proposed and have no outcome yet.
+    proxying: BTreeSet<NodeId>,
     /// When the leader last proposed each instance's report.
     proposed_at: BTreeMap<InstanceKey, Moment>,
 }
@@ -48,7 +51,7 @@ impl Reports {
             };
             let key = key_of(now);
             let rested = |at: &Moment| ctx.now.since(*at) >= LOAD_EVERY;
-            let report = to_be_logged(ctx, &now.report, &status.report);
+            let report = to_be_logged(ctx, now, &status.report);
             let differs = is_transition(now, member, &report)
                 || (has_other_details(&now.report, &report)
                     && self.proposed_at.get(&key).is_none_or(rested));
@@ -72,8 +75,28 @@ impl Reports {
                 due.push((key, command));
             }
         }
+        let unlisted = unlisted(ctx, cluster, known)
+            .filter(|instance| !self.proposed.contains(&key_of(instance)))
+            .filter_map(|instance| as_unknown(ctx, instance, Some(RuledOut::Unlisted)));
+        due.extend(unlisted.take(BATCH_COMMANDS_MAX.saturating_sub(due.len())));
         self.propose(due, effects);
         self.report_return(ctx, known, effects);
+        self.report_proxies(ctx, known, effects);
+    }
+
+    /// Without this, a new leader, or a server without a quorum, would not know where clients
+    /// connect.
+    fn report_proxies(&mut self, ctx: Context<'_>, known: &MemberState, effects: &mut Effects) {
+        let node = known.member.node;
+        let reported = known.beat.self_tests.proxies.iter();
+        let proxies = Vec::from_iter(reported.map(ProxyStatus::record));
+        let logged = ctx.state.nodes().get(&node);
+        let differs =
+            logged.is_some_and(|logged| logged.proxies.as_deref().unwrap_or_default() != proxies);
+        if differs && ctx.state.has_level(2) && self.proxying.insert(node) {
+            let command = Command::NoteProxies { node, proxies };
+            effects.propose(Proposal::Proxies(node), command);
+        }
     }
 
     /// Marks the instances of silent members as unknown.
@@ -108,20 +131,7 @@ impl Reports {
         if !cluster.lease.may_judge(ctx) || silent(true).next().is_none() {
             return;
         }
-        let due = silent(false).filter_map(|instance| {
-            let command = Command::ReportInstance {
-                service: instance.service.clone(),
-                member: ctx.member(instance.node)?,
-                expected: Some(instance.modified),
-                report: Report {
-                    health: Health::Unknown,
-                    role: None,
-                    note: Note::default(),
-                    ..instance.report.clone()
-                },
-            };
-            Some((key_of(instance), command))
-        });
+        let due = silent(false).filter_map(|instance| as_unknown(ctx, instance, None));
         let due = due.take(BATCH_COMMANDS_MAX).collect();
         self.propose(due, effects);
     }
@@ -130,6 +140,10 @@ impl Reports {
         for instance in instances {
             self.proposed.remove(instance);
         }
+    }
+
+    pub fn on_proxies_outcome(&mut self, node: NodeId) {
+        self.proxying.remove(&node);
     }
 
     pub fn on_receipt_outcome(&mut self, service: &ServiceName) {
@@ -183,9 +197,63 @@ fn key_of(instance: &Instance) -> InstanceKey {
     (instance.service.clone(), instance.node)
 }
 
-/// Whether an instance still has a known health although its node has been silent for its lease.
-/// With `overdue`, the silence must last one heartbeat longer. Always false for a node without an
-/// agent.
+/// The command that takes back an instance's report.
+fn as_unknown(
+    ctx: Context<'_>,
+    instance: &Instance,
+    why: Option<RuledOut>,
+) -> Option<(InstanceKey, Command)> {
+    let facts = InstanceFacts {
+        ruled_out: ruled_out(ctx, instance, why),
+        ..instance.report.facts.clone()
+    };
+    let command = Command::ReportInstance {
+        service: instance.service.clone(),
+        member: ctx.member(instance.node)?,
+        expected: Some(instance.modified),
+        report: Report {
+            health: Health::Unknown,
+            role: None,
+            note: Note::default(),
+            facts,
+            ..instance.report.clone()
+        },
+    };
+    Some((key_of(instance), command))
+}
+
+/// What the log keeps when an instance's health becomes unknown. Without it, a peer that failed its
+/// last check would get requests as the last resort.
+fn ruled_out(ctx: Context<'_>, instance: &Instance, why: Option<RuledOut>) -> Option<RuledOut> {
+    let why = why.or((!instance.was_serving()).then_some(RuledOut::NotServing));
+    why.filter(|_| ctx.state.has_level(2) && ctx.state.assignment(&instance.service).is_none())
+}
+
+/// The instances that may still get requests, although their agent no longer reports them.
+fn unlisted<'a>(
+    ctx: Context<'a>,
+    cluster: &'a Cluster,
+    known: &'a MemberState,
+) -> impl Iterator<Item = &'a Instance> {
+    let node = known.member.node;
+    let names = ctx.state.services_on(node);
+    let left_out = names.filter(|name| known.status(name).is_none());
+    let instances = left_out.filter_map(move |name| ctx.state.instance(name, node));
+    instances
+        .map(AsRef::as_ref)
+        .filter(move |instance: &&Instance| {
+            let report = &instance.report;
+            (report.facts.from_agent || report.role.is_some())
+                && (report.health != Health::Unknown
+                    || report.facts.ruled_out != ruled_out(ctx, instance, Some(RuledOut::Unlisted)))
+                && !ctx.state.has_left(instance)
+                && !answers_replicas(ctx, cluster, instance)
+        })
+}
+
+/// Whether an instance still has a known health although its node has been silent for its lease,
+/// or for less if the instance has no primary. With `overdue`, the silence must last one heartbeat
+/// longer. Always false for a node without an agent.
 fn is_silent(
     ctx: Context<'_>,
     cluster: &Cluster,
@@ -206,6 +274,10 @@ fn is_silent(
     let Some(&(lease, heartbeat)) = intervals.get(&instance.node) else {
         return false;
     };
+    let lease = match ctx.state.assignment(&instance.service) {
+        Some(_) => lease,
+        None => lease.min(routed_in_silence(heartbeat)),
+    };
     let lease = lease.plus(if overdue { heartbeat } else { Millis(0) });
     let silent = cluster.lease.silence(ctx, known);
     let over = |span| silent >= ctx.with_drift(span);
@@ -222,8 +294,12 @@ fn answers_replicas(ctx: Context<'_>, cluster: &Cluster, instance: &Instance) ->
 
 /// A restarted agent knows nothing at first. Only a working instance can take back that it wrote
 /// alone.
-fn to_be_logged<'a>(ctx: Context<'_>, logged: &Report, report: &'a Report) -> Cow<'a, Report> {
-    let mut report = Cow::Borrowed(report);
+fn to_be_logged<'a>(ctx: Context<'_>, instance: &Instance, report: &'a Report) -> Cow<'a, Report> {
+    let (logged, mut report) = (&instance.report, Cow::Borrowed(report));
+    let ruled_out = ruled_out(ctx, instance, None).filter(|_| report.health == Health::Unknown);
+    if report.facts.ruled_out != ruled_out {
+        report.to_mut().facts.ruled_out = ruled_out;
+    }
     if logged.facts.wrote_alone && !report.health.serves() {
         report.to_mut().facts.wrote_alone = true;
     }

@@ -22,6 +22,16 @@ pub(crate) const RESTORE_LISTENS_FOR: Millis = Millis(2_000);
 
 // ----- Nodes -----
 
+/// How long a peer or a storage node with this heartbeat interval keeps its requests while its
+/// agent is silent. One more interval passes before the leader acts, which makes 2.5 s by default.
+/// Nothing else depends on this, so a stall costs only a share of the load.
+pub(crate) fn routed_in_silence(heartbeat: Millis) -> Millis {
+    let in_all = Millis(heartbeat.0.saturating_mul(5) / 2).max(Millis(2_500));
+    in_all.minus(heartbeat)
+}
+
+/// A receipt names a blocker that has delayed its failover by at least this long.
+pub(crate) const BLOCK_NAMED_AFTER: Millis = Millis(1_000);
 /// How long the leader sends a member's grants through a second server too, after one grant was
 /// lost.
 pub(crate) const DETOUR_FOR: Millis = Millis(10_000);

@@ -4,6 +4,7 @@
 //! service moves twice. So a plan ends, and no later plan undoes it.
 
 use crate::records::{Assignment, PinKind, Scope};
+use crate::state::RoutingRecords as _;
 use crate::state::State;
 use crate::values::{NodeId, ServiceName};
 use std::collections::BTreeMap;

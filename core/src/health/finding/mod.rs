@@ -21,10 +21,10 @@ mod access;
 use crate::access::AccessProblem;
 use crate::failover::decision::{Activity, Blocker, Lag, NodeProblem};
 use crate::records::{
-    Cause, Completeness, Health, HistoryEvent, Instance, InstanceRole, Lifecycle, NodeRef,
-    PassedOver, PinKind, Scope, ServerStatus, StopReason, Subject, Uncarried,
+    Account, Cause, Completeness, Health, HistoryEvent, Instance, InstanceRole, Lifecycle, NodeRef,
+    PassedOver, Scope, ServerStatus, StopReason, Subject, Uncarried,
 };
-use crate::state::State;
+use crate::state::{RoutingRecords as _, State};
 use crate::values::count;
 use crate::values::{
     Endpoint, Epoch, Era, HookName, LogIndex, Millis, NodeId, NodeName, Note, ServerId,
@@ -196,6 +196,14 @@ pub enum Problem {
         listen: Note,
         why: Note,
     },
+    /// No proxy of a service is known to serve, and the agent of this one has been silent so long.
+    ProxyUnheard {
+        node: NodeName,
+        listen: Note,
+        silent: Millis,
+    },
+    /// The agent of a node is heard, but does not report this service's instance.
+    NotReported { node: NodeName },
     /// A proxy reaches no server, so it would miss the next change of its routes.
     ProxyCutOff { node: NodeName, listen: Note },
     /// A proxy on `node` cannot connect to a replica that may become primary.
@@ -302,7 +310,7 @@ pub enum Problem {
     Unguarded(Blocker),
     /// A node is silent, or two agents report for it.
     Unheard(NodeProblem),
-    /// No operator has reviewed the latest failover.
+    /// No operator has reviewed this failover. It is the latest one, or may have lost writes.
     FailedOver {
         service: ServiceName,
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -381,6 +389,12 @@ impl Problem {
                 | Self::DataSetAside { .. }
                 | Self::HookFails { .. }
         )
+    }
+
+    /// Whether the problem lies between the clients and the instances, which may be healthy.
+    #[must_use]
+    pub fn is_of_proxy(&self) -> bool {
+        matches!(self, Self::ProxyFails { .. } | Self::ProxyUnheard { .. })
     }
 
     /// The finding that `subject` has this problem.
@@ -533,10 +547,7 @@ impl State {
     /// The health of an instance. A report from an earlier incarnation of its node does not count.
     #[must_use]
     pub fn health(&self, instance: &Instance) -> Health {
-        match self.nodes().get(&instance.node) {
-            Some(node) if node.incarnation == instance.reported_in => instance.report.health,
-            Some(_) | None => Health::Unknown,
-        }
+        self.health_of(instance)
     }
 
     /// The health of an instance that no agent reports now. An old report may still show that it
@@ -551,17 +562,6 @@ impl State {
         } else {
             Health::Unknown
         }
-    }
-
-    /// Whether balancers may send new requests to a node.
-    #[must_use]
-    pub fn takes_load(&self, node: NodeId) -> bool {
-        let is_down = self
-            .pins()
-            .get(&node)
-            .is_some_and(|pin| pin.kind == PinKind::Down);
-        let node = self.nodes().get(&node);
-        node.is_some_and(|node| node.lifecycle == Lifecycle::Active && node.weight > 0) && !is_down
     }
 
     /// Whether the log says that a service's primary has taken its role in the present epoch. That
@@ -666,16 +666,19 @@ impl State {
         found
     }
 
-    /// The latest failover of a service and each return with lost writes, unless an operator has
-    /// reviewed them.
+    /// The latest failover of a service, each one that may have lost writes, and each return with
+    /// lost writes, unless an operator has reviewed them.
     pub(crate) fn unreviewed(&self, service: &ServiceName) -> impl Iterator<Item = Finding> {
-        let mut all = self
-            .receipts(service)
-            .filter(|receipt| !receipt.account.is_resignation());
-        let latest = all.rfind(|receipt| {
-            receipt.account.cause.is_failover() || !receipt.account.completeness.is_lossless()
-        });
-        let moved = latest
+        let all = || {
+            let receipts = self.receipts(service);
+            receipts.filter(|receipt| !receipt.account.is_resignation())
+        };
+        let may_have_lost = |account: &Account| !account.completeness.is_lossless();
+        let latest = all()
+            .rfind(|receipt| receipt.account.cause.is_failover() || may_have_lost(&receipt.account))
+            .map(|receipt| receipt.epoch);
+        let moved = all()
+            .filter(move |receipt| Some(receipt.epoch) == latest || may_have_lost(&receipt.account))
             .filter(|receipt| !receipt.reviewed)
             .map(|receipt| Problem::FailedOver {
                 service: service.clone(),
@@ -700,7 +703,6 @@ impl State {
                 })
         });
         moved
-            .into_iter()
             .chain(lost)
             .chain(gaps)
             .map(|problem| problem.of(service.into(), Warning))

@@ -13,6 +13,7 @@ use crate::failover::controller::heard::Heard;
 use crate::health::Severity::{Critical, Unknown, Warning};
 use crate::health::{Finding, Problem};
 use crate::records::{Health, PeersPolicy, Policy, ServiceKind, Subject};
+use crate::state::RoutingRecords as _;
 use crate::values::count;
 use crate::values::{NodeId, Note, ServiceName, Zone};
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,11 +92,13 @@ impl<'a> Heard<'a> {
         })
     }
 
+    /// How many peers are seen to serve, and how many more may serve.
+    pub(super) fn serving_peers(&self) -> (u32, u32) {
+        self.serving(|node| self.ctx.state.takes_load(node))
+    }
+
     fn of_peers(&self, policy: PeersPolicy) -> Option<Finding> {
-        let (serving, need) = (
-            self.serving(|node| self.ctx.state.takes_load(node)),
-            policy.healthy_min,
-        );
+        let (serving, need) = (self.serving_peers(), policy.healthy_min);
         self.too_few(
             serving,
             need,
@@ -141,7 +144,7 @@ impl<'a> Heard<'a> {
 
     /// How many up-to-date copies each item has at least, and a new item would get.
     pub fn fewest_copies(&self, policy: crate::records::CopiesPolicy) -> u32 {
-        let (with_room, _) = self.serving(|node| self.ctx.state.takes_load(node));
+        let (with_room, _) = self.serving_peers();
         let of_new_item = with_room.min(policy.copies);
         let catalog = self.ctx.state.catalog(&self.service.name);
         let of_items = catalog.and_then(|catalog| {
@@ -233,7 +236,14 @@ impl<'a> Heard<'a> {
                 .chain(warns)
                 .chain(self.replaced(node, status))
         });
-        bounded(problems)
+        // With a primary, the lack of a replica or of writes shows this.
+        let left_out = self
+            .left_out()
+            .filter(|_| self.service.kind() != ServiceKind::Primary);
+        let left_out = left_out.map(|node| Problem::NotReported {
+            node: self.ctx.name_of(node),
+        });
+        bounded(problems.chain(left_out))
     }
 }
 

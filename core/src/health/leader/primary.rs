@@ -41,9 +41,14 @@ impl ServiceState {
         let may_serve = found
             .iter()
             .any(|finding| matches!(finding.what, Problem::WritesUnknown { .. }));
-        if may_serve || since.is_some_and(|since| view.now.since(since) >= PROXIES_RECOVER_WITHIN) {
-            found.extend(proxies::findings(view.ctx, view.cluster, view.name));
-        }
+        let has_settled =
+            since.is_some_and(|since| view.now.since(since) >= PROXIES_RECOVER_WITHIN);
+        // The errors of a proxy may be those of its primary. The silence of its machine is not.
+        let is_own_fault = |finding: &Finding| {
+            may_serve || has_settled || matches!(finding.what, Problem::ProxyUnheard { .. })
+        };
+        let of_proxies = proxies::findings(view.ctx, view.cluster, view.name);
+        found.extend(of_proxies.into_iter().filter(is_own_fault));
         let lagging = view
             .others()
             .filter_map(|node| lag_problem(view, &self.observed, node));

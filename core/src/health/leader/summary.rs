@@ -5,11 +5,13 @@ use crate::failover::controller::cluster::Cluster;
 use crate::failover::controller::heard::Heard;
 use crate::failover::decision::ReplicaState;
 use crate::health::leader::primary::ServiceHealth;
-use crate::health::leader::proxies;
-use crate::health::summary::{Duty, SUMMARY_NAMES_MAX, ServiceSummary, Survival};
-use crate::records::{Health, InstanceRole, Policy};
+use crate::health::leader::proxies::{self, KnownProxy};
+use crate::health::summary::{Duty, ServiceSummary, Survival};
+use crate::health::way_in::WayIn;
+use crate::records::{Health, Policy};
 use crate::values::count;
 use crate::values::{NodeId, ServiceName};
+use std::collections::BTreeSet;
 
 /// What the leader expects of a service with a primary.
 pub(super) struct Succession {
@@ -41,17 +43,17 @@ pub(super) fn of(
         _ if Some(node) == primary => Duty::Primary,
         Health::Unknown => Duty::Unknown,
         Health::Failing => Duty::Failing,
-        Health::Starting => Duty::NotReady,
-        Health::Healthy | Health::Degraded => match service.policy {
-            Policy::Primary(_) if in_sync().any(|replica| replica.node == ctx.name_of(node)) => {
-                Duty::Ready
-            }
-            Policy::Primary(_) => Duty::NotReady,
-            Policy::Peers(_) | Policy::Copies(_) if ctx.state.takes_load(node) => Duty::Serving,
-            Policy::Peers(_) | Policy::Copies(_) => Duty::Drained,
-        },
+        Health::Healthy | Health::Degraded
+            if in_sync().any(|replica| replica.node == ctx.name_of(node)) =>
+        {
+            Duty::Ready
+        }
+        Health::Starting | Health::Healthy | Health::Degraded => Duty::NotReady,
     };
-    let mut summary = ServiceSummary::of_duties(ctx.state, service, duty);
+    let mut summary = match assignment {
+        Some(_) => ServiceSummary::of_duties(ctx.state, service, |instance| duty(instance.node)),
+        None => ServiceSummary::recorded(ctx.state, service),
+    };
 
     let (have, survives) = match service.policy {
         Policy::Primary(_) => {
@@ -67,46 +69,34 @@ pub(super) fn of(
             let have = succession.is_confirmed.then(|| count(in_sync()));
             (have, succession.successor.is_some())
         }
-        Policy::Peers(policy) => (
-            Some(summary.serving),
-            summary.serving > policy.healthy_min.max(1),
-        ),
+        Policy::Peers(policy) => {
+            let have = heard.serving_peers().0;
+            (Some(have), have > policy.healthy_min.max(1))
+        }
         Policy::Copies(policy) => {
             let have = heard.fewest_copies(policy);
             (Some(have), have > policy.write_min)
         }
     };
+    let ways_in = ways_in(ctx, cluster, name);
+    let shared = ways_in.iter().filter(|way| !way.is_local());
+    let hangs_on_one_node = BTreeSet::from_iter(shared.map(|way| way.node)).len() == 1;
+    summary.lead_through(ways_in);
     summary.redundancy.have = have;
-    summary.survival = if survives {
-        Survival::Yes
-    } else {
-        Survival::No
+    summary.survival = match survives && !hangs_on_one_node {
+        true => Survival::Yes,
+        false => Survival::No,
     };
-
-    let mut proxies = proxies::of(ctx, cluster, name);
-    proxies.retain(|(_, proxy)| proxy.role != InstanceRole::Replica);
-    if !proxies.is_empty() {
-        proxies.sort_by_key(|(_, proxy)| proxy.error.is_some());
-        summary.addresses.clear();
-        for (node, proxy) in proxies {
-            // The proxies of many machines may all listen at the same address of loopback.
-            let address = reachable_at(ctx, name, node, proxy.listen.as_str());
-            if !summary.addresses.contains(&address) && summary.addresses.len() < SUMMARY_NAMES_MAX
-            {
-                summary.addresses.push(address);
-            }
-        }
-    }
     Some(summary)
 }
 
-/// The address of a proxy for clients. One that listens at all addresses gets the host of its
-/// node's instance.
-fn reachable_at(ctx: Context<'_>, service: &ServiceName, node: NodeId, listen: &str) -> String {
-    match (listen.rsplit_once(':'), ctx.state.instance(service, node)) {
-        (Some(("0.0.0.0" | "[::]", port)), Some(instance)) => {
-            format!("{}:{port}", instance.endpoint.host())
-        }
-        (_, _) => listen.to_owned(),
+/// The proxies that work. If none does, all of them: the clients still connect there.
+fn ways_in(ctx: Context<'_>, cluster: &Cluster, service: &ServiceName) -> Vec<WayIn> {
+    let all = proxies::known(ctx, cluster, service);
+    let way_in = |proxy: &KnownProxy<'_>| WayIn::of(ctx.state, proxy.node, &proxy.record);
+    let working = Vec::from_iter(all.iter().filter(|proxy| proxy.works()).filter_map(way_in));
+    match working.is_empty() {
+        true => all.iter().filter_map(way_in).collect(),
+        false => working,
     }
 }

@@ -178,6 +178,21 @@ impl Display for Finding {
                  and the way between them.",
                 quoted(why)
             ),
+            Problem::ProxyUnheard {
+                node,
+                listen,
+                silent,
+            } => write!(
+                f,
+                "No proxy for {name} is known to serve clients. The agent on {node}, which checks the one at \
+                 {listen}, has been silent for {silent}. Bring that machine and its agent back, or run a proxy on \
+                 another one."
+            ),
+            Problem::NotReported { node } => write!(
+                f,
+                "The agent on {node} no longer reports {name}, so the health of that instance is unknown. Add the \
+                 service to its agent.toml again, or run `tenure service instance remove {name} {node}`."
+            ),
             Problem::ProxyCutOff { node, listen } => write!(
                 f,
                 "The proxy for {name} at {listen} on {node} reaches none of Tenure's servers, so it would miss a \

@@ -84,7 +84,8 @@ impl fmt::Display for HistoryEvent {
                     "the failover of {service} to epoch {epoch:#} was reviewed"
                 )
             }
-            Self::Destroyed { instance, what } => write!(f, "the agent of {instance} began {what}"),
+            // The note is a whole clause, such as "the agent began rewinding its data".
+            Self::Destroyed { instance, what } => write!(f, "{instance}: {what}"),
             Self::EraBegun(era) => write!(f, "era {era} began with a recovery"),
             Self::Recovered {
                 service,

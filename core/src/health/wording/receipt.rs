@@ -16,6 +16,10 @@ const PAUSED: &str = "paused its writes, and had none that the new primary lacks
 const RESEEDED: &str = "an operator chose the new primary's data, and gave up all others";
 
 impl Display for Evidence {
+    #[expect(
+        clippy::too_many_lines,
+        reason = "a table with one row for each kind of evidence"
+    )]
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unknown(unknown) => unknown.fmt(f),
@@ -39,6 +43,9 @@ impl Display for Evidence {
             Self::LeftBehind { what, .. } => write!(f, "the change has lost {what}"),
             Self::Differed { what } => write!(f, "{DIFFERED} {what}"),
             Self::InTheWay { sessions } => write!(f, "{IN_THE_WAY} {sessions}"),
+            Self::Blocked { lasted, why } => {
+                write!(f, "the failover was blocked for {lasted}. {why}")
+            }
             Self::Stopped { node, why } => write!(f, "on {node}, {}", why.clause()),
             Self::Replaced { node } => write!(f, "another machine has joined as {node}"),
             Self::Exited { service, node } => {
@@ -340,6 +347,7 @@ impl Display for Phase {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Detected => "detected",
+            Self::Unblocked => "unblocked",
             Self::Fenced => "fenced",
             Self::Surveyed => "surveyed",
             Self::Committed => "committed",

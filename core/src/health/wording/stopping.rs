@@ -19,6 +19,11 @@ impl Display for StopObstacle {
                 f,
                 "{service} would take no writes. Run `tenure what-if node lost {node}` to see why."
             ),
+            Self::LastProxy { service, node } => write!(
+                f,
+                "{node} has the only working proxy for {service}, so its clients could not connect. Run a proxy on \
+                 another machine first."
+            ),
             Self::SwitchoverPending { service, from } => write!(
                 f,
                 "The primary of {service} has yet to move away from {from}, which is out of service. Wait for that \

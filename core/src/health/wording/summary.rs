@@ -10,6 +10,7 @@ impl Display for ServingState {
             Self::Moving => "moving",
             Self::NotStarted => "not started",
             Self::Failing => "failing",
+            Self::Unreachable => "unreachable",
             Self::Unknown => "unknown",
         })
     }

@@ -250,6 +250,7 @@ fn add_lost(change: &mut Change<'_>, id: NodeId, name: &NodeName) -> Result<Node
             created: modified,
             modified,
             replaced: None,
+            proxies: None,
         });
     };
     let state = &*change.state;

@@ -116,6 +116,7 @@ fn event(state: &State, command: &Command) -> Option<Event> {
         | Command::CompleteReceipt { .. }
         | Command::NoteDelivered { .. }
         | Command::NoteSetAside { .. }
+        | Command::NoteProxies { .. }
         | Command::NoteReturn { .. } => return None,
     })
 }

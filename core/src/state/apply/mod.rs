@@ -238,6 +238,7 @@ fn run(change: &mut Change<'_>, envelope: &Envelope, command: &Command) -> Apply
         | Command::UpdateNode { .. }
         | Command::JoinNode { .. }
         | Command::SetLifecycle { .. }
+        | Command::NoteProxies { .. }
         | Command::RemoveNode { .. } => node::run(change, command),
         Command::AddService { .. }
         | Command::UpdateService { .. }

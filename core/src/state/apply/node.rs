@@ -2,12 +2,14 @@
 
 use super::{ApplyResult, copies, node, present_node, unchanged, within_limit};
 use crate::records::within;
-use crate::records::{Assignment, Lifecycle, NodeRecord, NodeRef, Scope, Subject};
+use crate::records::{Assignment, Lifecycle, NodeRecord, NodeRef, ProxyRecord, Scope, Subject};
 use crate::state::change::Change;
 use crate::state::departure::marks_ephemeral;
 use crate::state::{Command, Created, Detail, Key, Record, Reject, RejectCode};
 use crate::values::limits::{NODES_MAX, WEIGHT_MAX};
-use crate::values::{Attributes, Incarnation, Member, NodeName, Note, Revision, ServiceName, Zone};
+use crate::values::{
+    Attributes, Incarnation, Member, NodeId, NodeName, Note, Revision, ServiceName, Zone,
+};
 use std::sync::Arc;
 
 #[expect(
@@ -47,8 +49,22 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> ApplyResult {
             expected,
             reason,
         } => remove(change, node, *expected, reason),
+        Command::NoteProxies { node, proxies } => note_proxies(change, *node, proxies),
         other => unreachable!("{other:?} is not a command on nodes"),
     }
+}
+
+fn note_proxies(change: &mut Change<'_>, node: NodeId, all: &[ProxyRecord]) -> ApplyResult {
+    let now = present_node(change.state, &node.into())?;
+    let proxies = (!all.is_empty()).then(|| all.to_vec());
+    if proxies != now.proxies {
+        let next = NodeRecord {
+            proxies,
+            ..(*now).clone()
+        };
+        change.put(Record::Node(Arc::new(next)));
+    }
+    Ok(None)
 }
 
 pub(super) fn add(
@@ -76,6 +92,7 @@ pub(super) fn add(
         created: change.revision,
         modified: change.revision,
         replaced: None,
+        proxies: None,
     };
     change.put(Record::Node(Arc::new(node)));
     Ok(Some(Created::Node(id)))

@@ -340,6 +340,13 @@ pub enum Command {
         /// What its agent has reported. Its epoch names the receipt.
         #[n(2)] returned: Returned,
     },
+    /// Notes which proxies the agent of a node reports. It needs feature level 2.
+    #[n(64)] NoteProxies {
+        /// The node of the proxies.
+        #[n(0)] node: NodeId,
+        /// All its proxies.
+        #[n(1)] proxies: Vec<crate::records::ProxyRecord>,
+    },
     /// Notes that an operator has seen a change of primary. This allows automatic failovers again.
     #[n(30)] Review {
         /// The service whose primary changed.
@@ -437,7 +444,7 @@ impl Command {
                 2
             }
             Self::Access(what) if what.names_running_agent() => 2,
-            Self::NoteSetAside { .. } => 2,
+            Self::NoteSetAside { .. } | Self::NoteProxies { .. } => 2,
             Self::Promote { account, .. }
                 if account
                     .evidence

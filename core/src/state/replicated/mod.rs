@@ -52,6 +52,8 @@ pub(crate) struct Derived {
     pub(crate) node_names: BTreeMap<NodeName, NodeId>,
     pub(crate) services_on: BTreeMap<NodeId, BTreeSet<ServiceName>>,
     pub(crate) instance_count: usize,
+    /// The present nodes that have a proxy to each service.
+    pub(crate) proxying: BTreeMap<ServiceName, BTreeSet<NodeId>>,
     /// The instances at each endpoint.
     pub(crate) endpoints: BTreeMap<crate::values::Endpoint, BTreeSet<(ServiceName, NodeId)>>,
     /// The entries of the history that are not about access.
@@ -204,6 +206,12 @@ impl State {
     /// Services with an instance on a node.
     pub fn services_on(&self, node: NodeId) -> impl Iterator<Item = &ServiceName> {
         self.derived.services_on.get(&node).into_iter().flatten()
+    }
+
+    /// The present nodes that have a proxy to a service.
+    pub fn proxying(&self, service: &ServiceName) -> impl Iterator<Item = NodeId> {
+        let nodes = self.derived.proxying.get(service);
+        nodes.into_iter().flatten().copied()
     }
 
     /// The present node with this id or name. A removed node is found only by its id.
@@ -406,6 +414,10 @@ impl State {
         self.delete_node(node.id);
         if node.is_present() {
             self.derived.node_names.insert(node.name.clone(), node.id);
+            for proxy in node.proxies.iter().flatten() {
+                let nodes = self.derived.proxying.entry(proxy.service.clone());
+                nodes.or_default().insert(node.id);
+            }
         }
         let id = node.id;
         self.nodes.insert(id, node);
@@ -420,6 +432,14 @@ impl State {
         // owner of the name can return while the new one is still here.
         if self.derived.node_names.get(&old.name) == Some(&id) {
             self.derived.node_names.remove(&old.name);
+        }
+        for proxy in old.proxies.iter().flatten() {
+            if let Some(nodes) = self.derived.proxying.get_mut(&proxy.service) {
+                nodes.remove(&id);
+                if nodes.is_empty() {
+                    self.derived.proxying.remove(&proxy.service);
+                }
+            }
         }
     }
 

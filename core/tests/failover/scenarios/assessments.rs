@@ -310,8 +310,8 @@ fn each_destructive_act_stands_in_the_history_once() {
         .history()
         .values()
         .map(|entry| entry.what.to_string());
-    let acts = Vec::from_iter(said.filter(|line| line.starts_with("the agent")));
-    let began = |act| format!("the agent of redis-server on n3 began {act}");
+    let acts = Vec::from_iter(said.filter(|line| line.starts_with("redis-server on n3: ")));
+    let began = |act| format!("redis-server on n3: {act}");
     assert_eq!(acts, ["one", "two"].map(began));
 }
 

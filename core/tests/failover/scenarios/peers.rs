@@ -66,11 +66,14 @@ fn a_mass_loss_of_peers_is_one_entry() {
 }
 
 #[test]
-fn peers_count_as_silent_only_after_the_slow_lease() {
-    let mut world = equals(82, 3);
-    world.run_until(Millis(3_000), |world| healthy(world) == 3);
-    world.isolate(2);
-    world.run(Millis(9_000));
-    assert_eq!(healthy(&world), 3);
-    world.run_until(Millis(2_500), |world| health(world, 2) == Health::Unknown);
+fn a_lost_peer_is_unknown_within_three_seconds_but_outlasts_a_late_heartbeat() {
+    for phase in (0..1_000).step_by(125) {
+        let mut world = equals(82, 3);
+        world.run_until(Millis(3_000), |world| healthy(world) == 3);
+        world.run(Millis(2_000 + phase));
+        world.isolate(2);
+        world.run(Millis(1_400));
+        assert_eq!(healthy(&world), 3);
+        world.run_until(Millis(1_400), |world| health(world, 2) == Health::Unknown);
+    }
 }

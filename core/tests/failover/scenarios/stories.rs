@@ -90,3 +90,56 @@ fn a_pause_that_blocks_a_failover_is_a_cause_of_its_own() {
         ],
     );
 }
+
+#[test]
+fn a_receipt_does_not_count_a_block_as_detection() {
+    use tenure_core::records::{Evidence, Phase};
+    let mut world = world(4);
+    world.freeze_store(3);
+    world.freeze_store(1);
+    world.run(Millis(60_000));
+    world.thaw_store(3);
+    world.run_until(Millis(10_000), |world| world.moved_to(2));
+    let account = world.receipt().account;
+    assert!(
+        account.timeline[&Phase::Detected] < Millis(5_000),
+        "{account:?}"
+    );
+    assert!(
+        account.timeline[&Phase::Unblocked] > Millis(55_000),
+        "{account:?}"
+    );
+    let is_block = |evidence: &Evidence| matches!(evidence, Evidence::Blocked { why, .. } if why.as_str().contains("n3"));
+    assert!(account.evidence.iter().any(is_block), "{account:?}");
+}
+
+#[test]
+fn a_later_failover_does_not_hide_one_that_may_have_lost_writes() {
+    use tenure_core::records::Mode;
+    let mut world = world(5);
+    for (mode, epoch) in [(Mode::ASYNCHRONOUS, 2), (Mode::STRICT, 3)] {
+        world.set_mode(mode);
+        world.run(Millis(70_000));
+        let primary = world.primary();
+        world.power_off(primary);
+        world.run_until(Millis(30_000), |world| world.moved_to(epoch));
+        world.power_on(primary);
+    }
+    let findings = world
+        .stories()
+        .into_iter()
+        .flat_map(|story| [vec![story.cause], story.consequences].concat());
+    let mut open = Vec::from_iter(findings.filter_map(|finding| {
+        let tenure_core::health::Problem::FailedOver {
+            epoch,
+            completeness,
+            ..
+        } = finding.what
+        else {
+            return None;
+        };
+        Some((epoch.0, completeness.is_lossless()))
+    }));
+    open.sort_unstable();
+    assert_eq!(open, [(2, false), (3, true)]);
+}

@@ -131,6 +131,7 @@ pub(super) fn nodes() -> Vec<NodeRecord> {
         created: Revision(1),
         modified: Revision(2),
         replaced: None,
+        proxies: None,
     };
     Lifecycle::ALL.map(with).into()
 }
@@ -452,6 +453,7 @@ fn instance_facts() -> InstanceFacts {
             pledges: Endpoint::new("db:7403").ok(),
         }),
         is_cut_short: false,
+        ruled_out: Some(tenure_core::records::RuledOut::Unlisted),
         left_behind: Some(
             [(
                 tenure_core::records::Uncarried::Slots,

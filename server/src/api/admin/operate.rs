@@ -93,7 +93,8 @@ impl Service {
     ) -> Result<v1::MovedResponse, Status> {
         let reason = said(author.actor.as_str(), request.reason);
         let request = OperatorRequest::try_from(v1::SwitchoverRequest { reason, ..request });
-        self.move_primary(request.map_err(refusal::invalid)?).await
+        self.move_primary(author, request.map_err(refusal::invalid)?)
+            .await
     }
 
     pub(super) async fn restart_instance(
@@ -105,7 +106,7 @@ impl Service {
         if let OperatorRequest::Restart { service, node, .. } = &request {
             tracing::info!(target: "audit", "{} asks to restart {service} on {node}", author.actor);
         }
-        self.move_primary(request).await
+        self.move_primary(author, request).await
     }
 
     pub(super) async fn verify_replica(
@@ -117,7 +118,7 @@ impl Service {
         if let OperatorRequest::Verify { service, node } = &request {
             tracing::info!(target: "audit", "{} asks to verify {service} on {node}", author.actor);
         }
-        self.move_primary(request).await
+        self.move_primary(author, request).await
     }
 
     pub(super) async fn fail_over(
@@ -127,14 +128,19 @@ impl Service {
     ) -> Result<v1::MovedResponse, Status> {
         let reason = said(author.actor.as_str(), request.reason);
         let request = OperatorRequest::try_from(v1::FailoverRequest { reason, ..request });
-        self.move_primary(request.map_err(refusal::invalid)?).await
+        self.move_primary(author, request.map_err(refusal::invalid)?)
+            .await
     }
 
     fn answered<T>(&self, answer: Result<T, ControlError>) -> Result<T, Status> {
         answer.map_err(|why| refusal::control(&self.consensus, why))
     }
 
-    async fn move_primary(&self, request: OperatorRequest) -> Result<v1::MovedResponse, Status> {
+    async fn move_primary(
+        &self,
+        author: Author,
+        request: OperatorRequest,
+    ) -> Result<v1::MovedResponse, Status> {
         let service = request.service().clone();
         let keeps_epoch = matches!(
             request,
@@ -161,7 +167,7 @@ impl Service {
             }
         });
         let within = TIME_LIMIT + Duration::from_millis(allowed.0);
-        let answer = self.answered(self.control.ask(request, within).await)?;
+        let answer = self.answered(self.control.ask(request, author.actor, within).await)?;
         let Moved { to, epoch } = answer.map_err(|blocker| refusal::blocked(&blocker))?;
         let receipt = match keeps_epoch {
             true => None,
@@ -242,9 +248,20 @@ impl Service {
     }
 
     /// Reports which nodes' heartbeats reach the leader.
-    pub(super) async fn heard_nodes(&self) -> Result<v1::HearingResponse, Status> {
+    pub(super) async fn heard_nodes(
+        &self,
+        request: v1::HearingRequest,
+    ) -> Result<v1::HearingResponse, Status> {
         refusal::unless_leading(&self.consensus)?;
-        let (revision, nodes) = self.answered(self.control.hearing().await)?;
+        let heard = match request.node {
+            None => self.control.hearing().await,
+            node => {
+                self.control
+                    .hearing_of(crate::api::parse::node("node", node)?)
+                    .await
+            }
+        };
+        let (revision, nodes) = self.answered(heard)?;
         Ok(v1::HearingResponse {
             header: Some(self.reads.header(revision.0, Duration::ZERO)),
             nodes: nodes.iter().map(Into::into).collect(),

@@ -151,7 +151,7 @@ impl HealthRounds {
             let own = findings
                 .iter()
                 .filter(|finding| finding.subject == Subject::from(&name));
-            let state_now = ServingState::by(own);
+            let state_now = ServingState::of_instances(own);
             Vec::from_iter(primary(
                 state,
                 &ServiceSummary {
@@ -521,7 +521,7 @@ fn primary(state: &State, summary: &ServiceSummary) -> Option<v1::PrimaryStatus>
             .unwrap_or_default(),
         epoch: now.epoch.0,
         writes: match summary.state {
-            ServingState::Ok => "confirmed".to_owned(),
+            ServingState::Ok | ServingState::Unreachable => "confirmed".to_owned(),
             ServingState::Moving
             | ServingState::NotStarted
             | ServingState::Failing

@@ -1,11 +1,12 @@
-//! Decides which instances of one service clients should use.
+//! The instances of one service as the foreign protocols show them. [`Routing`] decides which are
+//! usable.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-use tenure_core::records::{Instance, InstanceRole, ServiceKind};
-use tenure_core::state::State;
-use tenure_core::values::{Endpoint, Epoch, Millis, NodeName, ServiceName, Zone};
+use tenure_core::records::{Instance, ServiceKind};
+use tenure_core::state::{Routing, State, Usage};
+use tenure_core::values::{Endpoint, Epoch, Millis, NodeId, NodeName, ServiceName, Zone};
 use tokio::time::Instant;
 
 /// A client that hears "no primary" sleeps, or caches the answer. Most failovers end sooner than
@@ -55,17 +56,22 @@ impl Group {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) node: NodeName,
+    pub(crate) id: NodeId,
     pub(crate) zone: Option<Zone>,
     pub(crate) endpoint: Endpoint,
     pub(crate) weight: u32,
     pub(crate) may_be_primary: bool,
     /// The offset of the last report in the log. Heartbeats do not update it.
     pub(crate) offset: u64,
-    /// Whether clients may use the instance as a replica or peer.
-    pub(crate) usable: bool,
+    pub(crate) usage: Usage,
 }
 
 impl Entry {
+    /// Whether clients may use the instance as a replica or peer.
+    pub(crate) fn is_usable(&self) -> bool {
+        self.usage.takes_requests() && self.usage != Usage::Primary
+    }
+
     /// None if the endpoint has a host name.
     pub(crate) fn ip(&self) -> Option<IpAddr> {
         host_and_port(self.endpoint.as_str()).0.parse().ok()
@@ -104,15 +110,16 @@ impl Listing {
         now: Instant,
     ) -> Option<Self> {
         let kind = state.services().get(name)?.kind();
-        let entries = state
-            .instances(name)
-            .filter_map(|instance| entry(state, kind, instance));
+        let routing = Routing::of(state, name);
+        let entries = routing
+            .all()
+            .filter_map(|(instance, usage)| entry(state, instance, usage));
         let mut others: Vec<Entry> = entries.collect();
         let place = |node: &NodeName, epoch| {
             Some((others.iter().position(|entry| entry.node == *node)?, epoch))
         };
         let assigned = assigned(state, name);
-        let serves = assigned.is_some_and(|(_, _, serves)| serves);
+        let serves = others.iter().any(|entry| entry.usage == Usage::Primary);
         let last = before
             .and_then(|before| before.primary.as_ref())
             .filter(|_| !serves);
@@ -123,7 +130,7 @@ impl Listing {
             Some(Standing::Serves) | None => Standing::Down(now),
             Some(missing @ (Standing::Changing(_) | Standing::Down(_))) => missing,
         };
-        let named = last.or_else(|| assigned.and_then(|(node, epoch, _)| place(node, epoch)));
+        let named = last.or_else(|| assigned.and_then(|(node, epoch)| place(node, epoch)));
         Some(Self {
             kind,
             primary: named.map(|(at, epoch)| (published(state, name, others.remove(at)), epoch)),
@@ -148,9 +155,11 @@ impl Listing {
                 let primary = self.primary.iter().filter(|_| !self.is_down());
                 primary.map(|(entry, _)| entry).collect()
             }
-            (Group::Replicas, true) | (Group::Default, false) => {
-                self.others.iter().filter(|entry| entry.usable).collect()
-            }
+            (Group::Replicas, true) | (Group::Default, false) => self
+                .others
+                .iter()
+                .filter(|entry| entry.is_usable())
+                .collect(),
             (Group::Primary | Group::Replicas, false) => Vec::new(),
         }
     }
@@ -167,55 +176,25 @@ fn published(state: &State, name: &ServiceName, mut entry: Entry) -> Entry {
     entry
 }
 
-/// The assigned primary, its epoch, and whether it serves.
-fn assigned<'a>(state: &'a State, name: &ServiceName) -> Option<(&'a NodeName, Epoch, bool)> {
+/// The assigned primary and its epoch.
+fn assigned<'a>(state: &'a State, name: &ServiceName) -> Option<(&'a NodeName, Epoch)> {
     let assignment = state.assignment(name)?;
-    let (member, epoch) = (assignment.primary?, assignment.epoch);
-    let instance = state.instance(name, member.node)?;
-    let has_agents = state.receipts(name).next().is_some()
-        || state
-            .instances(name)
-            .any(|instance| instance.report.role.is_some());
-    let serves = if has_agents {
-        instance.reported_in == member.incarnation
-            && instance.report.role == Some((InstanceRole::Primary, epoch))
-    } else {
-        // An operator's report has no role, so health alone decides.
-        state.health(instance).serves()
-    };
-    Some((&state.nodes().get(&member.node)?.name, epoch, serves))
+    let node = state.nodes().get(&assignment.primary?.node)?;
+    Some((&node.name, assignment.epoch))
 }
 
-fn entry(state: &State, kind: ServiceKind, instance: &Instance) -> Option<Entry> {
+fn entry(state: &State, instance: &Instance, usage: Usage) -> Option<Entry> {
     let node = state.nodes().get(&instance.node)?;
-    let fits = match kind {
-        ServiceKind::Primary => {
-            is_replica(state, instance)
-                && !instance.report.facts.lags
-                && !node.lifecycle.is_out_of_service()
-        }
-        ServiceKind::Peers | ServiceKind::Copies => state.takes_load(node.id),
-    };
     Some(Entry {
         node: node.name.clone(),
+        id: node.id,
         zone: node.zone.clone(),
         endpoint: instance.endpoint.clone(),
         weight: node.weight,
         may_be_primary: instance.preference > 0,
         offset: instance.report.position.offset().unwrap_or(0),
-        usable: fits && state.health(instance).serves(),
+        usage,
     })
-}
-
-fn is_replica(state: &State, instance: &Instance) -> bool {
-    match instance.report.role {
-        Some((role, _)) => role == InstanceRole::Replica,
-        // Replicas detach during a failover, but reads must go on. So an in-sync instance without a
-        // role counts.
-        None => state
-            .assignment(&instance.service)
-            .is_some_and(|assignment| assignment.in_sync.contains(&instance.node)),
-    }
 }
 
 #[cfg(test)]
@@ -223,10 +202,10 @@ mod tests {
     use super::*;
     use std::sync::Arc;
     use tenure_core::records::{
-        Assignment, Health, NodeRecord, Policy, PrimaryPolicy, Report, Service,
+        Assignment, Health, InstanceRole, NodeRecord, Policy, PrimaryPolicy, Report, Service,
     };
     use tenure_core::state::Record;
-    use tenure_core::values::{Attributes, Incarnation, NodeId, Note, Revision};
+    use tenure_core::values::{Attributes, Incarnation, Note, Revision};
 
     /// Two instances with these roles. The node whose number equals the epoch is assigned.
     fn state(
@@ -255,6 +234,7 @@ mod tests {
                 created,
                 modified,
                 replaced: None,
+                proxies: None,
             })));
             state.put(Record::Instance(Arc::new(Instance {
                 service: service.clone(),

@@ -5,14 +5,22 @@ use simple_dns::{OPCODE, Packet, PacketFlag, Question, RCODE, header_buffer};
 
 const HEADER_BYTES: usize = 12;
 const UDP_BYTES_PLAIN: u16 = 512;
-/// The maximum size of a reply over UDP. Larger datagrams may be fragmented.
-const UDP_BYTES_MAX: u16 = 1_232;
+/// HAProxy does not repeat a truncated query over TCP, so this has room for some 250 peers. A
+/// larger reply would multiply the traffic of a query with a false sender even more.
+const UDP_BYTES_MAX: u16 = 16_384;
+/// The size of query that the server accepts.
+const UDP_BYTES_OFFERED: u16 = 1_232;
+/// RFC 3225: the reply repeats this flag of EDNS.
+const DNSSEC_OK: u16 = 1 << 15;
+/// No record is shorter, even with a compressed name.
+const RECORD_BYTES_MIN: usize = 14;
 
-/// Lets `answer` fill the reply to a valid query. None for bytes that get no reply.
+/// Lets `answer` fill the reply to a valid query, with at most the given number of answers. None
+/// for bytes that get no reply.
 pub(super) fn reply(
     bytes: &[u8],
     over_tcp: bool,
-    answer: impl for<'a> FnOnce(&Question<'a>, &mut Packet<'a>) -> RCODE,
+    answer: impl for<'a> FnOnce(&Question<'a>, usize, &mut Packet<'a>) -> RCODE,
 ) -> Option<(Vec<u8>, RCODE)> {
     let (header, body) = bytes.split_first_chunk::<HEADER_BYTES>()?;
     // A reply to a response could start an endless exchange.
@@ -21,29 +29,41 @@ pub(super) fn reply(
     }
     let mut reply = Packet::new_reply(header_buffer::id(header).ok()?);
     *reply.opcode_mut() = header_buffer::opcode(header).ok()?;
-    let mut udp = UDP_BYTES_PLAIN;
-    let code = match is_plain(header, body).then(|| Packet::parse(bytes)) {
-        _ if reply.opcode() != OPCODE::StandardQuery => RCODE::NotImplemented,
-        None | Some(Err(_)) => RCODE::FormatError,
-        Some(Ok(query)) => {
-            if let Some(edns) = query.opt() {
-                udp = edns.udp_packet_size.clamp(UDP_BYTES_PLAIN, UDP_BYTES_MAX);
-                *reply.opt_mut() = Some(OPT {
-                    opt_codes: Vec::new(),
-                    udp_packet_size: UDP_BYTES_MAX,
-                    version: 0,
-                    flags: 0,
-                });
-            }
-            if query.has_flags(PacketFlag::RECURSION_DESIRED) {
-                reply.set_flags(PacketFlag::RECURSION_DESIRED);
-            }
-            reply.questions.clone_from(&query.questions);
-            answer(query.questions.first()?, &mut reply)
+    let query = is_plain(header, body)
+        .then(|| Packet::parse(bytes).ok())
+        .flatten();
+    let edns = query.as_ref().and_then(Packet::opt);
+    let offered = edns.map_or(0, |edns| edns.udp_packet_size);
+    let most = usize::from(match over_tcp {
+        true => u16::MAX,
+        false => offered.clamp(UDP_BYTES_PLAIN, UDP_BYTES_MAX),
+    });
+    *reply.opt_mut() = edns.map(|edns| OPT {
+        opt_codes: Vec::new(),
+        udp_packet_size: UDP_BYTES_OFFERED,
+        version: 0,
+        flags: edns.flags & DNSSEC_OK,
+    });
+    if let Some(query) = &query {
+        let repeated = [PacketFlag::RECURSION_DESIRED, PacketFlag::CHECKING_DISABLED];
+        for flag in repeated.into_iter().filter(|flag| query.has_flags(*flag)) {
+            reply.set_flags(flag);
         }
+        reply.questions.clone_from(&query.questions);
+    }
+    let code = match &query {
+        _ if edns.is_some_and(|edns| edns.version > 0) => RCODE::BADVERS,
+        _ if reply.opcode() != OPCODE::StandardQuery => RCODE::NotImplemented,
+        None => RCODE::FormatError,
+        // One more than can fit, so that a truncation is noticed.
+        Some(query) => answer(
+            query.questions.first()?,
+            most / RECORD_BYTES_MIN + 1,
+            &mut reply,
+        ),
     };
     *reply.rcode_mut() = code;
-    Some((fit(reply, if over_tcp { u16::MAX } else { udp })?, code))
+    Some((fit(reply, most)?, code))
 }
 
 /// Whether the message has one question without a pointer, and nothing else but EDNS. A loop or a
@@ -62,26 +82,33 @@ fn is_plain(header: &[u8; HEADER_BYTES], mut body: &[u8]) -> bool {
     )
 }
 
-/// Drops the additional records of a reply that is too long. If that is not enough, tells the
-/// client to use TCP.
-fn fit(mut reply: Packet<'_>, most: u16) -> Option<Vec<u8>> {
+/// Encodes as many records as fit. Additional records go first, which by RFC 2181 is no truncation.
+fn fit(mut reply: Packet<'_>, most: usize) -> Option<Vec<u8>> {
     let encode = |reply: &Packet<'_>| {
-        reply
-            .build_bytes_vec_compressed()
-            .ok()
-            .filter(|bytes| bytes.len() <= usize::from(most))
+        let bytes = reply.build_bytes_vec_compressed().ok();
+        bytes.filter(|bytes| bytes.len() <= most)
     };
-    encode(&reply)
-        .or_else(|| {
-            reply.additional_records.clear();
-            encode(&reply)
-        })
-        .or_else(|| {
-            reply.answers.clear();
-            reply.name_servers.clear();
-            reply.set_flags(PacketFlag::TRUNCATION);
-            encode(&reply)
-        })
+    if let Some(whole) = encode(&reply) {
+        return Some(whole);
+    }
+    let answers = std::mem::take(&mut reply.answers);
+    let additional = std::mem::take(&mut reply.additional_records);
+    let mut with_first = |count: usize| {
+        let (own, more) = (
+            count.min(answers.len()),
+            count.saturating_sub(answers.len()),
+        );
+        reply.answers = answers[..own].to_vec();
+        reply.additional_records = additional[..more].to_vec();
+        match own < answers.len() {
+            true => reply.set_flags(PacketFlag::TRUNCATION),
+            false => reply.remove_flags(PacketFlag::TRUNCATION),
+        }
+        encode(&reply)
+    };
+    let counts = Vec::from_iter(1..answers.len() + additional.len());
+    let fitting = counts.partition_point(|count| with_first(*count).is_some());
+    with_first(fitting)
 }
 
 #[cfg(test)]
@@ -94,7 +121,7 @@ mod tests {
         b"\0\x07\x01\0\0\x01\0\0\0\0\0\x01\x02dB\x06tenure\0\0\x21\0\x01\0\0\x29\x10\0\0\0\0\0\0\0";
 
     fn refuse(bytes: &[u8]) -> Option<(Vec<u8>, RCODE)> {
-        reply(bytes, false, |_, _| RCODE::Refused)
+        reply(bytes, false, |_, _, _| RCODE::Refused)
     }
 
     #[test]

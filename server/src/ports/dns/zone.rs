@@ -11,9 +11,6 @@ use simple_dns::{
 use crate::api::listings::{Entry, Group, Listings, host_and_port};
 use crate::config::ports::Dns;
 
-/// The most instances in one answer. This number always fits into a message over TCP.
-const ENTRIES_MAX: usize = 100;
-
 pub(super) struct Zone<'a> {
     pub(super) config: &'a Dns,
     pub(super) listings: &'a Listings,
@@ -21,7 +18,13 @@ pub(super) struct Zone<'a> {
 }
 
 impl<'a> Zone<'a> {
-    pub(super) fn answer<'q>(&self, question: &Question<'q>, reply: &mut Packet<'q>) -> RCODE {
+    /// Fills the reply with at most `most` answers.
+    pub(super) fn answer<'q>(
+        &self,
+        question: &Question<'q>,
+        most: usize,
+        reply: &mut Packet<'q>,
+    ) -> RCODE {
         let lower = |label: &[u8]| String::from_utf8_lossy(label).to_ascii_lowercase();
         let labels: Vec<String> = question.qname.as_bytes().map(lower).collect();
         let labels: Vec<&str> = labels.iter().map(String::as_str).collect();
@@ -37,7 +40,7 @@ impl<'a> Zone<'a> {
                 // load.
                 let first = usize::from(reply.id()) % entries.len().max(1);
                 entries.rotate_left(first);
-                self.fill(question, service, &entries, reply);
+                self.fill(question, service, &entries, most, reply);
                 RCODE::NoError
             }
             // This server is stale, and the name may exist by now. SERVFAIL sends the resolver to
@@ -62,6 +65,11 @@ impl<'a> Zone<'a> {
             .iter()
             .take_while(|label| label.starts_with('_'))
             .count();
+        if let [service, "_tcp", "service"] = labels
+            && let Some(service) = service.strip_prefix('_')
+        {
+            return Some((service, listings.find(service)?.group(Group::Default)));
+        }
         match labels[prefixes..] {
             // A resolver may read NXDOMAIN as "no name below exists either". So parent names get an
             // empty answer.
@@ -92,6 +100,7 @@ impl<'a> Zone<'a> {
         question: &Question<'q>,
         service: &str,
         entries: &[&Entry],
+        most: usize,
         reply: &mut Packet<'q>,
     ) {
         let record = |data| self.record(question.qname.clone(), data);
@@ -99,7 +108,7 @@ impl<'a> Zone<'a> {
             .iter()
             .filter_map(|entry| Some((entry, self.target(service, entry)?)));
         if question.qtype == QTYPE::TYPE(TYPE::SRV) {
-            for (entry, target) in targets.take(ENTRIES_MAX) {
+            for (entry, target) in targets.take(most) {
                 let additional = entry
                     .ip()
                     .map(|ip| self.record(target.clone(), address(ip)));
@@ -124,7 +133,7 @@ impl<'a> Zone<'a> {
                 .map(address)
                 .map(record)
                 .filter(|record| record.match_qtype(question.qtype));
-            reply.answers.extend(asked.take(ENTRIES_MAX));
+            reply.answers.extend(asked.take(most));
         }
     }
 

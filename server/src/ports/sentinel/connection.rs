@@ -10,17 +10,17 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Port;
-use super::credentials::SentinelLogin;
 use super::resp::{self, Reply, Unparsed};
 use super::session::Session;
 use crate::permit::Permit;
+use crate::ports::credentials::PortLogin;
 
 /// The time that a client has to finish a request, or to take a reply.
 const TIME_LIMIT: Duration = Duration::from_secs(5);
 
 pub(super) async fn serve(
     port: Arc<Port>,
-    credentials: Arc<SentinelLogin>,
+    credentials: Arc<PortLogin>,
     id: usize,
     stream: TcpStream,
     permit: Permit,

@@ -95,8 +95,15 @@ fn difference(name: &str, before: &Arc<Listing>, now: &Arc<Listing>, quorum: usi
         if known.is_none() {
             events.push(("+slave", replica.clone()));
         }
-        if known.is_none_or(|known| known.usable) != entry.usable {
-            health.push((if entry.usable { "-sdown" } else { "+sdown" }, replica));
+        if known.is_none_or(|known| known.is_usable()) != entry.is_usable() {
+            health.push((
+                if entry.is_usable() {
+                    "-sdown"
+                } else {
+                    "+sdown"
+                },
+                replica,
+            ));
         }
     }
     events.extend(health);

@@ -93,12 +93,12 @@ pub(super) fn primary(name: &str, listing: &Listing, counts: Counts) -> Reply {
 pub(super) fn replicas(listing: &Listing) -> Reply {
     let (host, port) = host_and_port(endpoint(listing));
     let records = listing.others.iter().map(|entry| {
-        let (flags, down): (_, &[_]) = match entry.usable {
+        let (flags, down): (_, &[_]) = match entry.is_usable() {
             true => ("slave", &[]),
             false => ("s_down,slave,disconnected", &["s-down-time"]),
         };
         let own = entry.endpoint.as_str();
-        let is_linked = entry.usable && !listing.is_down();
+        let is_linked = entry.is_usable() && !listing.is_down();
         Fields::new(listing, [own, own, "", flags], down, 0)
             .role("slave")
             .and("master-link-down-time", &0)

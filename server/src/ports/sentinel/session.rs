@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use tenure_core::access::Denied;
 use tenure_core::records::Subject;
 
-use super::credentials::SentinelLogin;
 use super::resp::{Reply, Word, text};
 use super::subscriptions::Subscriptions;
 use super::verb::{self, Verb};
 use super::{Port, VERSION, queries};
 use crate::permit::Permit;
+use crate::ports::credentials::PortLogin;
 
 /// The pause after a wrong password. It slows guessing on one connection.
 const WRONG_PASSWORD_PAUSE: Duration = Duration::from_millis(50);
@@ -31,7 +31,7 @@ const NO_SETTINGS: &str =
 
 pub(super) struct Session {
     port: Arc<Port>,
-    credentials: Arc<SentinelLogin>,
+    credentials: Arc<PortLogin>,
     permit: Permit,
     _counted: Arc<()>,
     from: IpAddr,
@@ -47,13 +47,13 @@ pub(super) struct Session {
 impl Session {
     pub(super) fn new(
         port: Arc<Port>,
-        credentials: Arc<SentinelLogin>,
+        credentials: Arc<PortLogin>,
         id: usize,
         permit: Permit,
         from: IpAddr,
     ) -> Self {
         Self {
-            is_authenticated: !credentials.has_password(),
+            is_authenticated: !credentials.has_secret(),
             _counted: port.clients.clone(),
             port,
             credentials,
@@ -153,9 +153,9 @@ impl Session {
 
     async fn auth(&mut self, arguments: &[Word]) -> Result<Reply, String> {
         let admitted = match arguments {
-            [_] if !self.credentials.has_password() => return Err(NO_PASSWORD.into()),
-            [password] => self.credentials.admit(b"default", password),
-            [username, password] => self.credentials.admit(username, password),
+            [_] if !self.credentials.has_secret() => return Err(NO_PASSWORD.into()),
+            [password] => self.admits(b"default", password),
+            [username, password] => self.admits(username, password),
             _ => return Err("ERR syntax error".into()),
         };
         if !admitted {
@@ -170,6 +170,11 @@ impl Session {
         }
         self.is_authenticated = true;
         Ok(Reply::ok())
+    }
+
+    fn admits(&self, username: &[u8], password: &[u8]) -> bool {
+        let wanted = self.port.config.username.as_deref().unwrap_or("default");
+        self.credentials.admits(password) && username == wanted.as_bytes()
     }
 
     async fn hello(&mut self, mut arguments: &[Word]) -> Result<Reply, String> {

@@ -46,7 +46,7 @@ function afterwards({ from, returned }) {
 function Receipt({ it, epochs }) {
   const history = useRead('/v1/history?limit=1000', 600e3);
   const entry = history.data?.find(({ what }) => what.code === 'promoted' && what.values.service === it.service && what.values.succeeds === it.epoch - 1);
-  const isOpen = say.needsReview(it);
+  const isOpen = it.is_open;
   const block = blockOf(it);
   const outage = it.timeline.confirmed_ms;
   const link = (epoch, label) => epochs.includes(epoch) && html`<a href="/change/${it.service}/${epoch}">${label}</a>`;

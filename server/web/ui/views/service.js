@@ -73,7 +73,7 @@ function WithPrimary({ name, policy, found }) {
   const shown = useRead(`/v1/services/${name}`, 2000, news);
   const explained = useRead(isAutomatic ? `/v1/explain/${name}` : null, 1000, news);
   const receipts = useRead(`/v1/receipts?service=${name}&limit=32`, 10e3, news);
-  const open = receipts.data?.find(say.needsReview);
+  const open = receipts.data?.find((it) => it.is_open);
   const [level, answer, why] = readiness(it);
   const next = it.forecast?.takes_over ?? replicas[0] ?? 'NODE';
   const move = !isAutomatic ? ['Set another primary manually', `service manual primary ${name} --to ${next} --expected-epoch ${now?.epoch ?? 0}`]

@@ -7,6 +7,7 @@ use super::{Cluster, hearing::has_spoken};
 use crate::failover::controller::Context;
 use crate::records::{Lifecycle, NodeRecord, Pin, PinKind, Scope};
 use crate::state::Command;
+use crate::state::RoutingRecords as _;
 use crate::values::{Millis, Note, ServiceName};
 
 impl Cluster {

@@ -32,13 +32,16 @@ impl Cluster {
     /// How recently this leader heard each node that ever had an agent.
     pub fn hearing(&self, ctx: Context<'_>) -> Vec<Hearing> {
         let nodes = ctx.state.nodes().values();
-        let nodes = nodes.filter(|node| node.is_present() && !ctx.state.has_node_left(node.id));
         nodes
             .filter_map(|node| self.hearing_of(ctx, node))
             .collect()
     }
 
-    fn hearing_of(&self, ctx: Context<'_>, node: &NodeRecord) -> Option<Hearing> {
+    /// The same for one node.
+    pub fn hearing_of(&self, ctx: Context<'_>, node: &NodeRecord) -> Option<Hearing> {
+        if !node.is_present() || ctx.state.has_node_left(node.id) {
+            return None;
+        }
         let known = self.members.member(node.member());
         if known.is_none() && !has_spoken(ctx, node) {
             return None;

@@ -3,6 +3,7 @@
 use super::detour::Detour;
 use super::round_trip::RoundTrip;
 use crate::failover::controller::Context;
+use crate::failover::controller::times::routed_in_silence;
 use crate::failover::{Heartbeat, InstanceStatus, Presence, PrimaryState};
 use crate::values::{Member, Millis, Moment, NodeId, ServerId, ServiceName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -423,9 +424,21 @@ impl MemberState {
         self.silent(ctx.now).0 >= self.intervals(ctx).1.0.saturating_mul(3)
     }
 
-    /// Whether the member's configured lease may have expired. This needs no lookup in the state.
+    /// Whether the member's reports may have expired. This needs no lookup in the state.
     pub fn may_be_overdue(&self, ctx: Context<'_>) -> bool {
-        self.silent(ctx.now) >= ctx.tempo(self.is_fast).0
+        let (lease, heartbeat) = ctx.tempo(self.is_fast);
+        self.silent(ctx.now) >= lease.min(routed_in_silence(heartbeat))
+    }
+
+    /// Whether the latest heartbeat is recent enough for the health. A peer or a slow service has a
+    /// long lease, so that a pause moves nothing. The health must not wait for it.
+    pub fn is_fresh(&self, ctx: Context<'_>) -> bool {
+        let (lease, heartbeat) = ctx.tempo(self.is_fast);
+        let fresh = match self.is_fast {
+            true => lease.0,
+            false => heartbeat.0.saturating_mul(3),
+        };
+        self.silent(ctx.now).0 < fresh
     }
 
     /// Whether a new agent process replaced the member's previous one within the last

@@ -18,12 +18,12 @@ use super::observed::Observed;
 use super::{View, assessment, replicas};
 use crate::failover::controller::TICK;
 use crate::failover::controller::effects::Effects;
-use crate::failover::controller::times::NEEDED_ANSWER_WITHIN;
+use crate::failover::controller::times::{BLOCK_NAMED_AFTER, NEEDED_ANSWER_WITHIN};
 use crate::failover::decision::Blocker;
 use crate::failover::planner::failover::FailoverDecision;
 use crate::failover::{InstanceStatus, Presence};
 use crate::records::{Cause, Evidence, FenceProof, Permission, Phase};
-use crate::values::{Millis, Moment, NodeId};
+use crate::values::{Millis, Moment, NodeId, Note};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Failover {
@@ -55,6 +55,23 @@ impl Failover {
             permission: Permission::None,
             vouched: false,
         }
+    }
+
+    /// Notes that the primary had failed at `detected` already, and what was in the way since. The
+    /// receipt would otherwise count that time as detection.
+    pub fn note_block(&mut self, view: &View<'_>, detected: Moment, blocker: &Blocker) {
+        let lasted = self.since.since(detected);
+        let is_noted = |evidence: &Evidence| matches!(evidence, Evidence::Blocked { .. });
+        if lasted < BLOCK_NAMED_AFTER
+            || !view.ctx.state.has_level(2)
+            || self.evidence.iter().any(is_noted)
+        {
+            return;
+        }
+        self.change.mark(Phase::Detected, detected);
+        self.change.mark(Phase::Unblocked, self.since);
+        let why = Note::truncated(blocker.why().trim_end_matches('.'));
+        self.evidence.push(Evidence::Blocked { lasted, why });
     }
 
     /// Takes every step that is possible now. A blocker ends the failover.

@@ -209,7 +209,14 @@ impl ServiceState {
         }
         match &mut self.stage {
             Stage::Steady | Stage::RollCall(_) => Ok(()),
-            Stage::Failover(failover) => failover.advance(view, &self.observed, effects),
+            Stage::Failover(failover) => {
+                if let (Some(detected), Some((blocker, _))) =
+                    (self.observed.failed_since, &self.blocked)
+                {
+                    failover.note_block(view, detected, blocker);
+                }
+                failover.advance(view, &self.observed, effects)
+            }
             Stage::Switchover(switchover) => switchover.advance(view, effects),
         }
     }

@@ -1,8 +1,8 @@
-//! The password and the certificates of the port. Changed files apply to new connections, without a
+//! The secrets and the certificates of a port. Changed files apply to new connections, without a
 //! restart.
 
 use std::fmt::Display;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,59 +15,79 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
-use crate::config::ports::{Sentinel, SentinelTls};
+use crate::config::ports::PortTls;
 
 const READ_EVERY: Duration = Duration::from_secs(1);
 
-pub(super) struct SentinelLogin {
-    username: String,
-    /// The hash of each password. Comparing the passwords themselves would allow a timing attack.
-    passwords: Option<Vec<Vec<u8>>>,
+/// The files that a port's table names.
+pub(super) struct Sources {
+    /// The name of the table, such as `sentinel`.
+    pub(super) table: &'static str,
+    /// The key of `secrets_file` in that table.
+    pub(super) key: &'static str,
+    pub(super) secrets_file: Option<PathBuf>,
+    /// The secret in one line of that file.
+    pub(super) secret_in: fn(&str) -> &str,
+    pub(super) tls: Option<PortTls>,
+}
+
+/// The contents of those files.
+pub(super) struct PortLogin {
+    /// The hash of each secret. Comparing the secrets themselves would allow a timing attack.
+    secrets: Option<Vec<Vec<u8>>>,
     pub(super) tls: Option<TlsAcceptor>,
 }
 
-impl SentinelLogin {
-    fn read(config: &Sentinel) -> Result<Arc<Self>, String> {
+impl PortLogin {
+    fn read(sources: &Sources) -> Result<Arc<Self>, String> {
+        let in_table = |why: String| format!("{}.{why}", sources.table);
+        let secrets = sources
+            .secrets_file
+            .as_deref()
+            .map(|path| secrets(sources, path));
         Ok(Arc::new(Self {
-            username: config.username.as_deref().unwrap_or("default").to_owned(),
-            passwords: config.password_file.as_deref().map(passwords).transpose()?,
-            tls: config.tls.as_ref().map(acceptor).transpose()?,
+            secrets: secrets.transpose().map_err(in_table)?,
+            tls: sources
+                .tls
+                .as_ref()
+                .map(acceptor)
+                .transpose()
+                .map_err(in_table)?,
         }))
     }
 
-    pub(super) fn has_password(&self) -> bool {
-        self.passwords.is_some()
+    pub(super) fn has_secret(&self) -> bool {
+        self.secrets.is_some()
     }
 
-    pub(super) fn admit(&self, username: &[u8], password: &[u8]) -> bool {
-        let passwords = self.passwords.as_ref();
-        passwords.is_none_or(|all| all.contains(&hash(password)))
-            && username == self.username.as_bytes()
+    pub(super) fn admits(&self, secret: &[u8]) -> bool {
+        let all = self.secrets.as_ref();
+        all.is_none_or(|all| all.contains(&hash(secret)))
     }
 }
 
 pub(super) struct CredentialFiles {
-    config: Sentinel,
-    current: Arc<SentinelLogin>,
+    sources: Sources,
+    current: Arc<PortLogin>,
     read_at: Instant,
 }
 
 impl CredentialFiles {
-    pub(super) fn read(config: Sentinel) -> Result<Self, String> {
+    pub(super) fn read(sources: Sources) -> Result<Self, String> {
         Ok(Self {
-            current: SentinelLogin::read(&config)?,
-            config,
+            current: PortLogin::read(&sources)?,
+            sources,
             read_at: Instant::now(),
         })
     }
 
-    pub(super) fn current(&mut self) -> Arc<SentinelLogin> {
+    pub(super) fn current(&mut self) -> Arc<PortLogin> {
         if self.read_at.elapsed() >= READ_EVERY {
             self.read_at = Instant::now();
-            match SentinelLogin::read(&self.config) {
+            match PortLogin::read(&self.sources) {
                 Ok(read) => self.current = read,
                 Err(why) => tracing::warn!(
-                    "{why}; the Sentinel port keeps using the credentials that it read before. Fix the file, and the \
+                    "{why}; the port keeps using the credentials that it read before. Fix the file, and the \
                      server will read it again by itself"
                 ),
             }
@@ -76,23 +96,28 @@ impl CredentialFiles {
     }
 }
 
-fn hash(password: &[u8]) -> Vec<u8> {
-    digest(&SHA256, password).as_ref().to_vec()
+fn hash(secret: &[u8]) -> Vec<u8> {
+    digest(&SHA256, secret).as_ref().to_vec()
 }
 
 fn unusable(key: &str, path: &Path, why: &dyn Display) -> String {
-    format!("sentinel.{key} = {path:?} cannot be used: {why}")
+    format!("{key} = {path:?} cannot be used: {why}")
 }
 
-/// Each line is a password. So an old and a new one can both work while the clients change.
-fn passwords(path: &Path) -> Result<Vec<Vec<u8>>, String> {
-    let text = secret::read(path).map_err(|why| unusable("password_file", path, &why))?;
+/// Each line is a secret. So an old and a new one can both work while the clients change.
+fn secrets(sources: &Sources, path: &Path) -> Result<Vec<Vec<u8>>, String> {
+    let text = secret::read(path).map_err(|why| unusable(sources.key, path, &why))?;
     let text = String::from_utf8_lossy(&text);
     if text.trim().is_empty() {
-        return Err(unusable("password_file", path, &"the file is empty"));
+        return Err(unusable(sources.key, path, &"the file is empty"));
     }
-    let lines = text.lines().filter(|line| !line.trim().is_empty());
-    Ok(lines.map(|line| hash(line.as_bytes())).collect())
+    let lines = text
+        .trim_start_matches('\u{feff}')
+        .lines()
+        .filter(|line| !line.trim().is_empty());
+    Ok(lines
+        .map(|line| hash((sources.secret_in)(line).as_bytes()))
+        .collect())
 }
 
 fn certificates(key: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
@@ -100,7 +125,7 @@ fn certificates(key: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, 
     all.map_err(|why| unusable(key, path, &why))
 }
 
-fn acceptor(files: &SentinelTls) -> Result<TlsAcceptor, String> {
+fn acceptor(files: &PortTls) -> Result<TlsAcceptor, String> {
     let provider = Arc::new(crypto_provider());
     let clients = match &files.ca_file {
         None => WebPkiClientVerifier::no_client_auth(),
