@@ -73,6 +73,10 @@ jobs:
 
   # The packages on machines with systemd. The program is built here, so that it fits the glibc of those machines.
   packages:
+    strategy:
+      fail-fast: false
+      matrix:
+        debian: [bookworm, trixie]
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     container:
@@ -88,20 +92,21 @@ jobs:
           apt-get update
           apt-get install --yes --no-install-recommends debootstrap iproute2 procps rpm python3-venv ruby-sidekiq
           python3 -m venv "$RUNNER_TEMP/python"
-          "$RUNNER_TEMP/python/bin/pip" install pymysql 'psycopg[binary]' celery packaging rq redis
+          "$RUNNER_TEMP/python/bin/pip" install pymysql 'psycopg[binary]' celery packaging rq redis ansible-core
           npm install --ignore-scripts --prefix "$RUNNER_TEMP/node" bullmq ioredis
       - name: Make the machines' Debian
-        run: debootstrap --variant=minbase --include="$(paste -sd , tests/packages/trial.d/packages.txt)" bookworm "$RUNNER_TEMP/debian"
+        run: debootstrap --variant=minbase --include="$(paste -sd , tests/packages/trial.d/packages.txt)" ${{ matrix.debian }} "$RUNNER_TEMP/debian"
       - run: cargo build --release --locked --package tenure --package 'tenure-guard*'
       - name: Run the trial
         run: |
           # The machines' disks are overlays, which cannot lie on the container's own.
           export TMPDIR="$RUNNER_TEMP" APP_PYTHON="$RUNNER_TEMP/python/bin/python" NODE_PATH="$RUNNER_TEMP/node/node_modules"
+          export PATH="$RUNNER_TEMP/python/bin:$PATH"
           tests/packages/trial "$RUNNER_TEMP/debian" target/release/tenure
       - if: failure()
         uses: actions/upload-artifact@v7
         with:
-          name: trial-log
+          name: trial-log-${{ matrix.debian }}
           path: target/trial.log
 
   dependencies:

@@ -10,7 +10,10 @@ permissions:
 
 jobs:
   build:
-    runs-on: ubuntu-24.04
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     # The packages need a glibc as new as the one that they were built with, so this is the oldest Debian that we test.
     container:
@@ -24,13 +27,13 @@ jobs:
       # No other workflow runs a program that is linked with musl.
       - name: Test the static program
         run: |
-          cargo test --locked --package tenure-host --target x86_64-unknown-linux-musl
+          cargo test --locked --package tenure-host --target "$(uname -m)-unknown-linux-musl"
           # Some tests look for the program in PATH, by its usual name.
           install -D target/dist/*-static target/static/tenure
           TENURE_PROGRAM=$PWD/target/static/tenure cargo test --locked --test e2e --test demo
       - uses: actions/upload-artifact@v7
         with:
-          name: release
+          name: ${{ matrix.runner }}
           path: target/dist
           if-no-files-found: error
 
@@ -43,9 +46,13 @@ jobs:
       contents: write
     steps:
       - uses: actions/download-artifact@v8
-        with:
-          name: release
-      - run: sha256sum --check --strict SHA256SUMS
+      - name: Check the files of each architecture, and put them together
+        run: |
+          for part in ubuntu-*; do
+            (cd "$part" && sha256sum --check --strict SHA256SUMS)
+            cat "$part/SHA256SUMS" >> SHA256SUMS
+            mv "$part"/tenure* "$part/NOTES.md" .
+          done
       - name: Create the draft
         env:
           GH_TOKEN: ${{ github.token }}

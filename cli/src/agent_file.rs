@@ -2,14 +2,18 @@
 
 use crate::drivers::{self, Database};
 use crate::exit::CommandError;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use tenure_core::values::ServiceName;
+use tenure_host::address;
 use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, value};
 
 pub struct AgentFile {
     path: PathBuf,
     saved: String,
     document: DocumentMut,
+    /// The machine's address, if the file refers to it.
+    address: Option<IpAddr>,
 }
 
 /// How this machine reaches its instance of a database.
@@ -29,7 +33,8 @@ impl AgentFile {
             CommandError::invalid(format!("cannot read {}: {why}", path.display()))
         };
         let saved = std::fs::read_to_string(path).map_err(|why| failed(&why))?;
-        let mut document: DocumentMut = saved
+        let expanded = address::expand(path, &saved).map_err(|why| failed(&why))?;
+        let mut document: DocumentMut = expanded
             .parse()
             .map_err(|why: toml_edit::TomlError| failed(&why.message()))?;
         for key in ["services", "proxies"] {
@@ -44,6 +49,7 @@ impl AgentFile {
             path: path.to_owned(),
             saved: document.to_string(),
             document,
+            address: address::read(path).ok().filter(|_| expanded != saved),
         })
     }
 
@@ -53,6 +59,10 @@ impl AgentFile {
         if new == self.saved {
             return Ok(false);
         }
+        let new = match self.address {
+            Some(own) => address::refer(&new, own),
+            None => new,
+        };
         tenure_agent::AgentConfig::parse(&self.path, &new).map_err(CommandError::invalid)?;
         let written = self
             .path

@@ -10,7 +10,7 @@ use crate::{
 use std::time::Duration;
 use tenure_client::{
     Client, Consistency, Error, Options,
-    ops::{DoneView, Ops},
+    ops::{DoneView, Ops, OpsErrorKind},
 };
 use tenure_core::state::Command;
 use tenure_core::values::Note;
@@ -30,14 +30,14 @@ pub struct Context {
     pub global: Global,
     /// The output format: tables or JSON.
     pub out: Out,
-    began: Instant,
+    began: parking_lot::Mutex<Instant>,
     connected: OnceCell<(Client, Reach)>,
 }
 
 impl Context {
     /// Builds the context from the shared options.
     pub fn new(global: Global) -> Self {
-        let (out, began) = (Out::new(global.json), Instant::now());
+        let (out, began) = (Out::new(global.json), Instant::now().into());
         Self {
             global,
             out,
@@ -132,7 +132,7 @@ impl Context {
         loop {
             let options = self.options(reach)?.for_any_distance();
             let client = Client::connect(reach.servers.clone(), options).await;
-            let has_time = self.began.elapsed() + LOOK_EVERY < self.global.deadline();
+            let has_time = self.began.lock().elapsed() + LOOK_EVERY < self.global.deadline();
             if !(is_own && has_time && matches!(client, Err(Error::Unreachable { .. }))) {
                 return Ok(client);
             }
@@ -161,18 +161,47 @@ impl Context {
         self.out.show(done, text).map(|()| Exit::Ok)
     }
 
-    /// Prints a sentence about something that changed no record.
+    /// Prints that something other than a record has changed.
     ///
     /// # Errors
     /// When stdout cannot be written to.
-    pub fn say(&self, what: &str) -> Result<Exit, CommandError> {
-        let shape = serde_json::json!({ "what": what });
+    pub fn changed(&self, what: &str) -> Result<Exit, CommandError> {
+        self.say(what, true)
+    }
+
+    /// Prints that the wanted state held already.
+    ///
+    /// # Errors
+    /// When stdout cannot be written to.
+    pub fn unchanged(&self, what: &str) -> Result<Exit, CommandError> {
+        self.say(what, false)
+    }
+
+    /// Ends a removal that has failed to find its target, which is the wanted state.
+    ///
+    /// # Errors
+    /// `why`, if it is any other failure.
+    pub fn is_gone(&self, why: CommandError) -> Result<Exit, CommandError> {
+        if why.shown.kind != OpsErrorKind::NotFound {
+            return Err(why);
+        }
+        let reason = why.shown.message.trim_end_matches('.');
+        self.unchanged(&format!("Nothing changed, because {reason}."))
+    }
+
+    fn say(&self, what: &str, changed: bool) -> Result<Exit, CommandError> {
+        let shape = serde_json::json!({ "what": what, "changed": changed });
         self.out.show(&shape, || escape(what)).map(|()| Exit::Ok)
+    }
+
+    /// Gives the rest of the command its full time, after a wait that had a limit of its own.
+    pub fn restart_time_limit(&self) {
+        *self.began.lock() = Instant::now();
     }
 
     /// Pauses before the next look of a command that waits. False when the command's time is up.
     pub async fn looks_again(&self) -> bool {
-        let has_time = self.began.elapsed() + LOOK_EVERY < self.global.time_limit();
+        let has_time = self.began.lock().elapsed() + LOOK_EVERY < self.global.time_limit();
         if has_time {
             sleep(LOOK_EVERY).await;
         }

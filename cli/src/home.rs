@@ -88,6 +88,11 @@ impl Home {
         self.config.join("agent.toml")
     }
 
+    /// Names the node whose place this machine is taking, so that an interrupted join can go on.
+    pub fn succession(&self) -> PathBuf {
+        self.config.join("succeeds")
+    }
+
     /// The user that runs a process: the package's own for it, or else the owner of the data
     /// directory. None if that is root.
     pub fn user_of(&self, daemon: Daemon) -> Option<LocalUser> {

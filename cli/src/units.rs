@@ -64,6 +64,27 @@ impl Units {
         self.systemctl(&["is-active", unit]).is_ok()
     }
 
+    /// Whether anything makes a unit start at boot. `is-enabled` would miss one that another unit
+    /// pulls in, as Debian does for each cluster of a database. None if systemd does not say.
+    pub fn starts_at_boot(self, unit: &str) -> Option<bool> {
+        let mut command = Command::new("systemctl");
+        command.args([
+            "list-dependencies",
+            "--reverse",
+            "--all",
+            "--plain",
+            "--",
+            unit,
+        ]);
+        let output = command
+            .output()
+            .ok()
+            .filter(|output| output.status.success())?;
+        let listed = String::from_utf8_lossy(&output.stdout);
+        let is_of_boot = |name| matches!(name, "multi-user.target" | "graphical.target");
+        Some(listed.split_whitespace().any(is_of_boot))
+    }
+
     /// Returns whether the unit had to be started.
     pub fn start(self, unit: &str) -> Result<bool, CommandError> {
         if self.is_active(unit) {

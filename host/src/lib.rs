@@ -2,6 +2,7 @@
 //! locks, files that hold a secret, and the programs of an operator. Nothing here knows about
 //! clusters or the network.
 
+pub mod address;
 pub mod disk_probe;
 pub mod durable;
 pub mod file_lock;

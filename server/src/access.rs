@@ -229,10 +229,18 @@ impl Access {
             }
         }
         let clocks = self.clocks.lock();
-        let apart = clocks.iter().filter(|(_, by)| **by > CLOCKS_APART_MAX);
-        found.extend(
-            apart.map(|(id, by)| AccessProblem::ClockApart(*by).about(Subject::Server(*id))),
-        );
+        let mut apart = clocks.clone();
+        apart.retain(|_, by| *by > CLOCKS_APART_MAX);
+        // If this server disagrees with all of several others, its own clock is the wrong one.
+        if let Some(by) = apart
+            .values()
+            .min()
+            .filter(|_| apart.len() == clocks.len().max(2))
+        {
+            apart = BTreeMap::from([(self.keyring.id, *by)]);
+        }
+        let finding = |(id, by)| AccessProblem::ClockApart(by).about(Subject::Server(id));
+        found.extend(apart.into_iter().map(finding));
         found
     }
 }

@@ -142,6 +142,11 @@ impl ServerConfig {
     /// # Errors
     /// [`ServerConfigError`] names the file, the key, the value and what would be right.
     pub fn parse(path: &Path, text: &str) -> Result<ServerConfig, ServerConfigError> {
+        let expanded = tenure_host::address::expand(path, text);
+        let text = &*expanded.map_err(|why| ServerConfigError::Syntax {
+            path: path.to_owned(),
+            why: why.to_string(),
+        })?;
         let file: file::File = toml::from_str(text).map_err(|error| ServerConfigError::Syntax {
             path: path.to_owned(),
             why: tenure_host::secret::mistake(

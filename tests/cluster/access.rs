@@ -22,5 +22,6 @@ mod slips;
 mod streams;
 mod table;
 mod thieves;
+mod up;
 mod upgrade;
 mod years;

@@ -111,3 +111,20 @@ fn javascript_passes_its_linter_and_its_type_checker() {
     let tsc = ["tsc", "--noEmit", "--allowJs", "--checkJs", "--strict"];
     JAVASCRIPT.check(&tsc, &JAVASCRIPT.source_files(), "Math.abs('');\n");
 }
+
+#[test]
+#[ignore = "needs ansible-lint"]
+fn the_playbooks_pass_their_linter() {
+    let mut linter = tools::command("ansible-lint");
+    linter.args(["--offline", "--strict", "--profile", "production"]);
+    linter.args(["site.yml", "patch.yml", "roles/tenure"]);
+    let output = linter
+        .current_dir(in_repository("packaging/ansible"))
+        .output();
+    let output = output.expect("it starts");
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(
+        output.status.success() && !said.contains(" 0 files processed"),
+        "{said}"
+    );
+}

@@ -137,6 +137,7 @@ const PACKAGES: &[(Package, &str, &[Need])] = &[
     (Package::Npm("@eslint/js@10.0.1"),           "eslint",   &[Tests]),
     (Package::Npm("globals@17.16.0"),             "eslint",   &[Tests]),
     (Package::Npm("typescript@7.1.2"),            "eslint",   &[Tests]),
+    (Package::Pip("ansible-lint==27.1.0"),       "ansible-lint", &[Tests]),
     (Package::Pip("py-consul==1.9.0"),            "python3",  &[Tests]),
     // `tests/cluster/discovery/balancers.rs` looks for these versions.
     (Package::Apart("nginx=1.31.1"),              "nginx",    &[Tests]),

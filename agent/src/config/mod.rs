@@ -234,6 +234,11 @@ impl AgentConfig {
     /// # Errors
     /// As for [`AgentConfig::load`].
     pub fn parse(path: &Path, text: &str) -> Result<AgentConfig, AgentConfigError> {
+        let expanded = tenure_host::address::expand(path, text);
+        let text = &*expanded.map_err(|why| AgentConfigError::Syntax {
+            path: path.to_owned(),
+            why: why.to_string(),
+        })?;
         let file: file::File = toml::from_str(text).map_err(|error| AgentConfigError::Syntax {
             path: path.to_owned(),
             why: tenure_host::secret::mistake(

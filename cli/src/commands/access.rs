@@ -30,6 +30,24 @@ pub struct InviteArgs {
 
 #[derive(Debug, Subcommand)]
 enum Invitee {
+    /// Create the join token that `tenure up` needs on a new or a rebuilt machine
+    #[command(after_help = "\
+If the cluster has a node of this name, the new machine succeeds it, and its server is removed. The command refuses
+that while Tenure still hears the old machine.
+
+Example:
+  tenure invite machine db-2 --as-server
+  tenure invite machine db-6 --services redis-server")]
+    Machine {
+        /// Name of its node
+        name: NodeName,
+        /// Make it a server too; the successor of a server always becomes one
+        #[arg(long)]
+        as_server: bool,
+        /// Services that it may run; a server needs none, and a successor keeps those that it had
+        #[arg(long, value_name = "SERVICE,..", value_delimiter = ',')]
+        services: Vec<ServiceName>,
+    },
     /// Create a join token for servers; each becomes a voter once it runs
     #[command(after_help = "\
 With --replace, the command removes the server of a dead machine, and prints the command for its successor. That
@@ -182,6 +200,17 @@ fn role(text: &str) -> Result<AccessRole, &'static str> {
 pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, CommandError> {
     let options = |role, name: &str| TokenOptions::new(role, name).with_valid(args.valid);
     let all = match args.whom {
+        Invitee::Machine {
+            name,
+            as_server,
+            services,
+        } => {
+            let options = match as_server {
+                true => options(AccessRole::Server, ""),
+                false => options(AccessRole::Node, name.as_str()).with_services(services),
+            };
+            return super::replace::invite_machine(&name, options, context).await;
+        }
         Invitee::Server {
             replace: Some(machine),
             ..
@@ -224,11 +253,19 @@ pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, 
                 .with_lasts(lasts),
         ],
     };
+    print_tokens(all, context).await
+}
+
+async fn print_tokens(all: Vec<TokenOptions>, context: &Context) -> Result<Exit, CommandError> {
     let access = context.ops().await?.client().access();
     for options in all {
         let token = access.invite(&options).await?;
         let TokenOptions {
-            role, name, uses, ..
+            role,
+            name,
+            uses,
+            valid,
+            ..
         } = options;
         if !context.out.json {
             let whom = if name.is_empty() {
@@ -239,10 +276,11 @@ pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, 
             output::remark(&format!(
                 "This join token is for {whom}, and is valid for {}. Keep it secret, and run `tenure join \
                  TOKEN` with it on the machine that joins.",
-                tenure_core::values::Period(args.valid.into())
+                tenure_core::values::Period(valid.into())
             ));
         }
-        let shape = json!({ "role": role, "name": name, "uses": uses, "token": token });
+        let shape =
+            json!({ "changed": true, "role": role, "name": name, "uses": uses, "token": token });
         context.out.line(&shape, || output::escape(&token))?;
     }
     Ok(Exit::Ok)
@@ -262,15 +300,36 @@ pub(super) async fn access(
                 .map(|()| Exit::Ok)
         }
         AccessSubcommand::Revoke { kind, name, now } => {
-            let done = access()
-                .await?
-                .revoke(&format!("{kind}/{name}"), now)
-                .await?;
+            let before = entry(&kind, &name, context).await?;
+            if before.is_some_and(|entry| entry.standing == "revoked") {
+                return context.unchanged(&format!(
+                    "Nothing changed. The {kind} {name} is revoked already."
+                ));
+            }
+            let done = match access().await?.revoke(&format!("{kind}/{name}"), now).await {
+                // A revoked token leaves no record. A mistyped user must not pass for revoked.
+                Err(why) if kind == "invite" => return context.is_gone(why.into()),
+                done => done?,
+            };
             context.done(&DoneView::new(format!("Revoked {kind} {name}."), done))
         }
         AccessSubcommand::Set { kind, name, rights } => {
             let ((role, [allow, deny]), whom) =
                 (parse_rights(&rights.values)?, format!("{kind}/{name}"));
+            let is_as_wanted = |entry: Entry| {
+                let has = |service: &ServiceName| entry.services.contains(&service.to_string());
+                role.is_none_or(|role| role.to_string() == entry.role)
+                    && allow.iter().all(has)
+                    && !deny.iter().any(has)
+            };
+            if entry(&kind, &name, context)
+                .await?
+                .is_some_and(is_as_wanted)
+            {
+                return context.unchanged(&format!(
+                    "Nothing changed. The {kind} {name} has these permissions already."
+                ));
+            }
             let done = access()
                 .await?
                 .set_rights(&whom, role, &allow, &deny)
@@ -280,19 +339,33 @@ pub(super) async fn access(
         }
         AccessSubcommand::Renew { finish: false } => {
             access().await?.renew(true).await?;
-            context.say(
+            context.changed(
                 "Replaced the key in your credentials file. A user's old key stays valid for now. Once all programs \
                  have read the new one, you can end it with `tenure access renew --finish`.",
             )
         }
-        AccessSubcommand::Renew { finish: true } => {
-            context.say(match access().await?.finish_renewal().await? {
-                true => "The old key has ended. Copies of the old file no longer work.",
-                false => "This credentials file has no older key that is still valid, so nothing was changed.",
-            })
-        }
+        AccessSubcommand::Renew { finish: true } => match access().await?.finish_renewal().await? {
+            true => {
+                context.changed("The old key has ended. Copies of the old file no longer work.")
+            }
+            false => context.unchanged(
+                "Nothing changed. This credentials file has no older key that is still valid.",
+            ),
+        },
         AccessSubcommand::Ca(command) => ca(command, context).await,
     }
+}
+
+async fn entry(kind: &str, name: &str, context: &Context) -> Result<Option<Entry>, CommandError> {
+    let mut all = context
+        .ops()
+        .await?
+        .client()
+        .access()
+        .who()
+        .await?
+        .into_iter();
+    Ok(all.find(|entry| entry.kind == kind && entry.name == name))
 }
 
 async fn ca(command: CaCommand, context: &Context) -> Result<Exit, CommandError> {
@@ -300,7 +373,7 @@ async fn ca(command: CaCommand, context: &Context) -> Result<Exit, CommandError>
     match command {
         CaCommand::New { file } => {
             tenure_server::new_ca(&file).map_err(CommandError::local)?;
-            context.say(&format!(
+            context.changed(&format!(
                 "Wrote the private key of a new CA to {}. Give it only to the servers.",
                 file.display()
             ))

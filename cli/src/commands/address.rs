@@ -130,6 +130,13 @@ impl Address {
     }
 }
 
+/// Whether an IP address or a host name leads to this machine.
+pub(super) fn is_own(host: &str) -> bool {
+    let mut all = (host, 1).to_socket_addrs().into_iter().flatten();
+    // A bind would also succeed for a foreign address where keepalived needs `ip_nonlocal_bind`.
+    all.any(|at| at.ip().is_loopback() || source_towards(at) == Some(at.ip()))
+}
+
 fn any_like(ip: IpAddr) -> IpAddr {
     if ip.is_ipv4() {
         Ipv4Addr::UNSPECIFIED.into()

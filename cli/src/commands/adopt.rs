@@ -9,6 +9,7 @@ mod machine;
 mod options;
 mod service;
 
+pub(super) use find::process_at;
 pub(super) use options::AdoptionOptions;
 
 use super::Context;
@@ -132,6 +133,18 @@ fn config(setup: &Setup<'_>) -> Result<AgentConfig, CommandError> {
     agent::load(&setup.home.agent()).map_err(CommandError::invalid)
 }
 
+fn usual_service(driver: &str) -> Result<ServiceName, CommandError> {
+    ServiceName::new(&format!("{driver}-server")).map_err(CommandError::invalid)
+}
+
+/// The services that the stores at this address will get. Fails if there is none.
+pub(super) fn usual_services(ip: std::net::IpAddr) -> Result<Vec<ServiceName>, CommandError> {
+    let mut stores = find::stores(ip, None)?;
+    stores.dedup_by_key(|(database, _)| database.driver);
+    let drivers = stores.iter().map(|(database, _)| database.driver);
+    drivers.map(usual_service).collect()
+}
+
 /// Adopts all stores that the arguments name.
 pub(super) async fn all(args: &AdoptArgs, setup: &mut Setup<'_>) -> Result<(), CommandError> {
     let given = args
@@ -163,11 +176,14 @@ pub(super) async fn all(args: &AdoptArgs, setup: &mut Setup<'_>) -> Result<(), C
     let candidates = trusted(stores, args, setup).await?;
     for candidate in unambiguous(candidates, args, setup)? {
         let (driver, address) = (candidate.database.driver, candidate.address);
-        let usual = || ServiceName::new(&format!("{driver}-server")).map_err(CommandError::invalid);
+        let usual = || usual_service(driver);
         let at = InstanceAt {
             service: args.service.clone().map_or_else(usual, Ok)?,
             endpoint: Endpoint::new(&address.to_string()).map_err(CommandError::invalid)?,
-            directory: config(setup)?.state_dir().join("adopt"),
+            // A driver notes there who owns its port, and two stores have different owners.
+            directory: config(setup)?
+                .state_dir()
+                .join(format!("adopt-{}", address.port())),
         };
         match log_in(&candidate, &at, given.clone(), &args.options, setup).await? {
             Ok(store) => adopted.extend(one(store, args, setup).await?),

@@ -120,7 +120,9 @@ pub(super) async fn backup(args: BackupArgs, context: &Context) -> Result<Exit, 
         tenure_server::authenticate_backup(&backup, passphrase).map_err(CommandError::fatal)?;
     }
     let contents = Contents::of(&backup);
-    context.out.show(&contents, || {
+    let mut shape = serde_json::json!(contents);
+    shape["changed"] = (!args.check).into();
+    context.out.show(&shape, || {
         let file = args.file.display();
         let contents = contents.text();
         if args.check && passphrase.is_none() {

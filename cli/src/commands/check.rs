@@ -12,6 +12,7 @@ use crate::{
     home::Home,
     listener,
     output::lines,
+    units::Units,
 };
 use clap::Args;
 use serde::Serialize;
@@ -22,6 +23,7 @@ use tenure_agent::{
 };
 use tenure_core::health::Severity;
 use tenure_core::state::State;
+use tenure_core::values::ServiceName;
 
 /// `check` has no options.
 #[derive(Debug, Args)]
@@ -202,6 +204,7 @@ async fn stores(home: &Home, config: tenure_agent::AgentConfig, state: &State) -
             );
         }
         found.extend(Checked::of_instance(name.as_str(), here));
+        found.extend(at_boot(home, &file, &name));
         for other in state
             .instances(&name)
             .filter(|instance| state.named(instance.node) != (&own).into())
@@ -216,4 +219,25 @@ async fn stores(home: &Home, config: tenure_agent::AgentConfig, state: &State) -
         }
     }
     found
+}
+
+/// The finding of a database that would stay off after a reboot. The agent does not start it.
+fn at_boot(home: &Home, file: &AgentFile, service: &ServiceName) -> Option<Checked> {
+    let units = Units::find(home)?;
+    let address = file.login(service)?.endpoint.parse().ok()?;
+    let unit = super::adopt::process_at(address)?.unit?;
+    let (severity, what) = match units.starts_at_boot(&unit) {
+        Some(true) => return None,
+        Some(false) => (
+            Severity::Warning,
+            format!(
+                "it does not start at boot, so it would stay off after a power cut. Run `systemctl enable {unit}`"
+            ),
+        ),
+        None => (
+            Severity::Unknown,
+            format!("systemd does not say whether {unit} starts at boot"),
+        ),
+    };
+    Some(Checked::new(severity, service, what))
 }

@@ -130,7 +130,7 @@ pub(super) async fn run(command: ClusterCommand, context: &Context) -> Result<Ex
         ClusterCommand::Versions => versions(context).await,
         ClusterCommand::Finalize => match context.ops().await?.finalize().await? {
             Some(done) => context.done(&done),
-            None => context.say("There is nothing to finalize, because the cluster already uses the highest feature level that \
+            None => context.unchanged("There is nothing to finalize, because the cluster already uses the highest feature level that \
                  it supports."),
         },
         ClusterCommand::Watch(args) => watch::run(args, context).await,

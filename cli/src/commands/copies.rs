@@ -262,7 +262,7 @@ async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, CommandErro
     let copies = ops.copies_of(args.of.service.as_deref()).await?;
     if args.cancel {
         copies.cancel_verify().await?;
-        return context.say("no verification is running any more");
+        return context.changed("no verification is running any more");
     }
     let service = copies.service().clone();
     // Only fresh copies are compared. So an item without any would pass.

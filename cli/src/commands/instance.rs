@@ -8,10 +8,10 @@ use crate::{
 };
 use clap::{Args, Subcommand};
 use std::sync::Arc;
-use tenure_client::ops::{InstanceView, OpsErrorKind, find_node, values};
+use tenure_client::ops::{DoneView, InstanceView, OpsErrorKind, values};
 use tenure_core::records::{Instance, NodeRef};
-use tenure_core::state::Command;
 use tenure_core::state::topology::TopologyInstance;
+use tenure_core::state::{Command, State};
 use tenure_core::values::{Endpoint, Position, ServiceName};
 
 /// The commands of `service instance`.
@@ -71,28 +71,7 @@ pub(super) async fn run(command: InstanceCommand, context: &Context) -> Result<E
             place: InstanceArgs { service, node },
             endpoint,
             values,
-        } => {
-            let base = TopologyInstance {
-                endpoint,
-                preference: 100,
-            };
-            let TopologyInstance {
-                endpoint,
-                preference,
-            } = values::assign(base, &values, "an instance")?;
-            let what = format!("Added {service} on {node}.");
-            context
-                .execute(
-                    what,
-                    Command::AddInstance {
-                        service,
-                        node,
-                        endpoint,
-                        preference,
-                    },
-                )
-                .await
-        }
+        } => add(service, node, endpoint, &values, context).await,
         InstanceCommand::Set {
             place,
             wanted,
@@ -103,7 +82,11 @@ pub(super) async fn run(command: InstanceCommand, context: &Context) -> Result<E
                 endpoint: now.endpoint.clone(),
                 preference: now.preference,
             };
-            let wanted = values::assign(base, &wanted.values, "an instance")?;
+            let wanted = values::assign(base.clone(), &wanted.values, "an instance")?;
+            if wanted == base && expected.or(now.modified) == now.modified {
+                let what = "Nothing changed. The instance has these values already.";
+                return context.done(&DoneView::unchanged(what, now.modified));
+            }
             let what = format!("Changed {} on {}.", place.service, place.node);
             let command = Command::UpdateInstance {
                 service: place.service,
@@ -115,7 +98,10 @@ pub(super) async fn run(command: InstanceCommand, context: &Context) -> Result<E
             context.execute(what, command).await
         }
         InstanceCommand::Remove { place, expected } => {
-            let now = read(&place, context).await?;
+            let now = match read(&place, context).await {
+                Err(why) if expected.given().is_none() => return context.is_gone(why),
+                found => found?,
+            };
             let (ops, expected) = (context.ops().await?, expected.or(now.modified));
             context.done(
                 &ops.remove_instance(&place.service, now.node, expected)
@@ -125,21 +111,57 @@ pub(super) async fn run(command: InstanceCommand, context: &Context) -> Result<E
     }
 }
 
+async fn add(
+    service: ServiceName,
+    node: NodeRef,
+    endpoint: Endpoint,
+    values: &[values::Pair],
+    context: &Context,
+) -> Result<Exit, CommandError> {
+    let base = TopologyInstance {
+        endpoint,
+        preference: 100,
+    };
+    let TopologyInstance {
+        endpoint,
+        preference,
+    } = values::assign(base, values, "an instance")?;
+    let state = context.ops().await?.service_state(&service).await;
+    if let Some(now) = state.ok().and_then(|state| find(&state, &service, &node))
+        && now.endpoint == endpoint
+        && (values.is_empty() || now.preference == preference)
+    {
+        let what = format!("Nothing changed. {service} has this instance on {node} already.");
+        return context.done(&DoneView::unchanged(what, now.modified));
+    }
+    let what = format!("Added {service} on {node}.");
+    context
+        .execute(
+            what,
+            Command::AddInstance {
+                service,
+                node,
+                endpoint,
+                preference,
+            },
+        )
+        .await
+}
+
 async fn read(
     InstanceArgs { service, node }: &InstanceArgs,
     context: &Context,
 ) -> Result<Arc<Instance>, CommandError> {
     let state = context.ops().await?.service_state(service).await?;
-    let found = find_node(&state, node)
-        .ok()
-        .and_then(|node| state.instance(service, node.id));
     let why = format!(
         "there is no instance of {service} on node {node}. `tenure service show {service}` lists the \
          instances"
     );
-    found
-        .cloned()
-        .ok_or_else(|| CommandError::new(OpsErrorKind::NotFound, why))
+    find(&state, service, node).ok_or_else(|| CommandError::new(OpsErrorKind::NotFound, why))
+}
+
+fn find(state: &State, service: &ServiceName, node: &NodeRef) -> Option<Arc<Instance>> {
+    state.instance(service, state.find_node(node)?.id).cloned()
 }
 
 /// The instances as a table.
@@ -189,8 +211,8 @@ pub(super) fn position(position: &Position) -> Option<String> {
             history, offset, ..
         } => (history.as_str(), offset),
     };
-    // The names of epochs differ only at their ends.
-    let is_long = history.chars().count() > SHOWN + 2 && !history.starts_with("epoch ");
+    // A name in words, such as that of an epoch or a timeline, differs from others only at its end.
+    let is_long = history.chars().count() > SHOWN + 2 && !history.contains(' ');
     Some(match history.char_indices().nth(SHOWN) {
         Some((end, _)) if is_long => format!("{}..:{offset}", &history[..end]),
         Some(_) | None => format!("{history}:{offset}"),

@@ -7,6 +7,7 @@ use super::setup::{Predecessor, Setup};
 use crate::adoption::AdoptionRecord;
 use crate::exit::{CommandError, Exit};
 use crate::home::Home;
+use crate::own_file::{PRIVATE, write_own};
 use clap::Args;
 use std::{
     fs,
@@ -34,27 +35,34 @@ const SERVERS: usize = 3;
 
 /// What else a machine becomes.
 #[derive(Debug, Args)]
-struct FurtherArgs {
+pub(super) struct FurtherArgs {
     /// Make this server's machine a node too
     #[arg(long)]
-    node: bool,
+    pub(super) node: bool,
+    #[command(flatten)]
+    pub(super) machine: MachineArgs,
+}
+
+/// How a machine appears in the cluster.
+#[derive(Debug, Clone, Args)]
+pub(super) struct MachineArgs {
     /// Make this machine a node, and run `tenure adopt`
     #[arg(long)]
-    adopt: bool,
+    pub(super) adopt: bool,
     /// Name of the node, if neither the join token nor agent.toml has one [default: the host's
     /// name]
     #[arg(long)]
-    name: Option<NodeName>,
+    pub(super) name: Option<NodeName>,
     /// IP address or host name at which other machines reach this one, if that is not one of its
     /// own, as behind NAT
     #[arg(long, value_name = "HOST")]
-    advertise: Option<String>,
+    pub(super) advertise: Option<String>,
     #[command(flatten)]
     adoption: AdoptionOptions,
 }
 
-impl FurtherArgs {
-    fn check(&self) -> Result<(), CommandError> {
+impl MachineArgs {
+    pub(super) fn check(&self) -> Result<(), CommandError> {
         if self.adopt || self.adoption == AdoptionOptions::default() {
             return Ok(());
         }
@@ -107,64 +115,76 @@ Example:
 pub struct JoinArgs {
     /// The join token that `tenure invite` printed
     #[arg(env = "TENURE_JOIN_TOKEN", hide_env_values = true)]
-    token: String,
+    pub(super) token: String,
     /// IP address or host name of this machine, at which other machines reach it [default: the one
     /// on the route to the servers]
     #[arg(long, value_name = "HOST")]
-    address: Option<String>,
+    pub(super) address: Option<String>,
     /// Port on which a server listens for clients [default: 7400], or an agent for other agents
     /// [default: 7421]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..65_535))]
-    port: Option<u16>,
+    pub(super) port: Option<u16>,
     /// Write the credentials of a user or node to this file, and write no configuration
     #[arg(long, value_name = "FILE", conflicts_with_all = ["node", "adopt"])]
-    out: Option<PathBuf>,
+    pub(super) out: Option<PathBuf>,
     /// Replace the existing credentials of a user or node, or a server that is no longer part of
     /// the cluster
     #[arg(long)]
-    again: bool,
+    pub(super) again: bool,
+    /// Whether to refuse the name of a node whose agent is heard, whatever the token allows.
+    #[arg(skip)]
+    pub(super) spares_living: bool,
     #[command(flatten)]
-    further: FurtherArgs,
+    pub(super) further: FurtherArgs,
 }
 
 impl JoinArgs {
     fn address(&self, invitation: &Invitation) -> Result<Address, CommandError> {
         Address::find(self.address.as_deref(), invitation.servers())?
-            .advertising(self.further.advertise.as_deref())
+            .advertising(self.further.machine.advertise.as_deref())
     }
 }
 
 pub(super) async fn init(args: &InitArgs, context: &Context) -> Result<Exit, CommandError> {
-    args.further.check()?;
+    args.further.machine.check()?;
     let mut setup = Setup::new(context);
     let result = setup.init(args).await;
     setup.report.finish(result, context)
 }
 
 pub(super) async fn join(args: JoinArgs, context: &Context) -> Result<Exit, CommandError> {
-    args.further.check()?;
-    let invitation = Invitation::parse(&args.token)?.through(&context.global.server);
+    args.further.machine.check()?;
     let mut setup = Setup::new(context);
-    let result = match invitation.role() {
-        AccessRole::Server => setup.join_as_server(&args, &invitation).await,
-        AccessRole::Node => setup.join_as_node(&args, &invitation).await,
-        AccessRole::Reader | AccessRole::Service | AccessRole::Operator | AccessRole::Admin => {
-            setup.join_as_user(&args, &invitation).await
-        }
-    };
+    let result = setup.join(&args).await;
     setup.report.finish(result, context)
 }
 
 impl<'a> Setup<'a> {
-    async fn init(&mut self, args: &InitArgs) -> Result<(), CommandError> {
-        self.home.require_rights()?;
-        let address = Address::find(Some(&args.address), &[])?
-            .advertising(args.further.advertise.as_deref())?;
-        let (raft, api) = (
-            address.endpoint(args.port + 1)?,
-            address.endpoint(args.port)?,
-        );
-        let text = server_text(&self.home, args.cluster.as_str(), 1, &address, args.port)?
+    pub(super) async fn join(&mut self, args: &JoinArgs) -> Result<(), CommandError> {
+        let invitation = Invitation::parse(&args.token)?.through(&self.context.global.server);
+        match invitation.role() {
+            AccessRole::Server => self.join_as_server(args, &invitation).await?,
+            AccessRole::Node => self.join_as_node(args, &invitation).await?,
+            AccessRole::Reader | AccessRole::Service | AccessRole::Operator | AccessRole::Admin => {
+                return self.join_as_user(args, &invitation).await;
+            }
+        }
+        if self.report.has_changed() && args.out.is_none() {
+            let own = args.address(&invitation)?.ip;
+            self.state_address_unless_upgrading(own).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the files of a new cluster's first server, unless they are there.
+    pub(super) fn set_up_first_server(
+        &mut self,
+        cluster: &NodeName,
+        address: &Address,
+        port: u16,
+    ) -> Result<ServerConfig, CommandError> {
+        let (raft, api) = (address.endpoint(port + 1)?, address.endpoint(port)?);
+        let text = server_text(&self.home, cluster.as_str(), 1, address, port)?
             + &format!("servers = [{{ id = 1, raft = \"{raft}\", api = \"{api}\" }}]\n");
         let file = self.home.server();
         let config = ServerConfig::parse(&file, &text).map_err(CommandError::invalid)?;
@@ -178,26 +198,31 @@ impl<'a> Setup<'a> {
             {
                 return Err(has_server(&self.home));
             }
-            self.report.found(
-                format!("server {} of {}", present.server(), args.cluster),
-                file,
-            );
+            self.report
+                .found(format!("server {} of {cluster}", present.server()), file);
         } else {
             if config.credentials_file().exists() {
                 return Err(has_server(&self.home));
             }
-            check_server_ports(&address, args.port)?;
+            check_server_ports(address, port)?;
             // An interrupted run may have left the key.
             if !config.ca_keys_file().exists() {
                 tenure_server::new_ca(&config.ca_keys_file()).map_err(CommandError::local)?;
             }
             create(&file, &text)?;
-            self.report
-                .set_up(format!("server 1 of {}", args.cluster), file);
+            self.report.set_up(format!("server 1 of {cluster}"), file);
         }
+        Ok(config)
+    }
+
+    async fn init(&mut self, args: &InitArgs) -> Result<(), CommandError> {
+        self.home.require_rights()?;
+        let address = Address::find(Some(&args.address), &[])?
+            .advertising(args.further.machine.advertise.as_deref())?;
+        let config = self.set_up_first_server(&args.cluster, &address, args.port)?;
         self.start("server")?;
         if self.units.is_none() && !config.credentials_file().exists() {
-            let next = match args.further.node || args.further.adopt {
+            let next = match args.further.node || args.further.machine.adopt {
                 true => "Then run this command again, which needs the server for the rest.",
                 false => {
                     "Then create a join token for two more servers with `tenure invite server --uses 2`."
@@ -207,7 +232,12 @@ impl<'a> Setup<'a> {
             return Ok(());
         }
         self.invite_servers(&args.further).await?;
-        self.go_further(&args.further, address).await
+        let own = address.ip;
+        self.go_further(&args.further, address).await?;
+        if self.report.has_changed() {
+            self.state_address_unless_upgrading(own).await?;
+        }
+        Ok(())
     }
 
     /// The token is kept, so that a playbook gets one in each run, and no unused ones pile up.
@@ -233,16 +263,18 @@ impl<'a> Setup<'a> {
             self.report.changed("Created a join token for the other servers. It is valid for an hour; keep it secret.");
         }
         if let Some(token) = token.as_ref().filter(|_| missing > 0) {
-            let mut flags = match further {
-                FurtherArgs {
-                    adopt: true,
-                    adoption,
-                    ..
-                } => format!(" --adopt{}", adoption.for_other_machines()),
-                FurtherArgs { node: true, .. } => " --node".to_owned(),
-                FurtherArgs { .. } => String::new(),
+            let mut flags = match (further.machine.adopt, further.node) {
+                (true, _) => format!(" --adopt{}", further.machine.adoption.for_other_machines()),
+                (false, true) => " --node".to_owned(),
+                (false, false) => String::new(),
             };
-            flags.extend(further.advertise.as_ref().map(|_| " --advertise HOST"));
+            flags.extend(
+                further
+                    .machine
+                    .advertise
+                    .as_ref()
+                    .map(|_| " --advertise HOST"),
+            );
             self.report
                 .next
                 .push("Next, run this on the other two machines:".to_owned());
@@ -271,28 +303,34 @@ impl<'a> Setup<'a> {
         Ok(())
     }
 
-    async fn go_further(
+    pub(super) async fn go_further(
         &mut self,
         further: &FurtherArgs,
         address: Address,
     ) -> Result<(), CommandError> {
-        if further.node || further.adopt {
-            self.become_node(further.name.as_ref(), Some(address), Predecessor::None)
-                .await?;
+        if further.node || further.machine.adopt {
+            self.become_node(
+                further.machine.name.as_ref(),
+                Some(address),
+                Predecessor::None,
+            )
+            .await?;
             self.adopt_or_start(further).await?;
         }
         Ok(())
     }
 
     async fn adopt_or_start(&mut self, further: &FurtherArgs) -> Result<(), CommandError> {
-        if further.adopt {
-            return adopt::all(&AdoptArgs::with(further.adoption.clone()), self).await;
+        if further.machine.adopt {
+            return adopt::all(&AdoptArgs::with(further.machine.adoption.clone()), self).await;
         }
         let next = format!(
             "Run `tenure adopt` to find the databases on this node, or list them under [[services]] in {}.",
             self.home.agent().display()
         );
-        self.report.next.push(next);
+        self.report
+            .next
+            .extend(self.report.has_changed().then_some(next));
         self.start("agent")
     }
 
@@ -378,6 +416,9 @@ impl<'a> Setup<'a> {
         // An interrupted run may have left the identity.
         if !path.exists() {
             check_server_ports(&address, port)?;
+            if let Some(node) = invitation.successor_of() {
+                write_own(&self.home.succession(), node.as_str(), PRIVATE)?;
+            }
             let place = JoinDetails::Server {
                 raft: address.endpoint(port + 1)?,
                 api: address.endpoint(port)?,
@@ -485,7 +526,7 @@ impl<'a> Setup<'a> {
     }
 
     /// Makes a new server's machine the node that a dead machine was.
-    async fn take_place_of(
+    pub(super) async fn take_place_of(
         &mut self,
         node: &NodeName,
         further: &FurtherArgs,
@@ -498,6 +539,7 @@ impl<'a> Setup<'a> {
         }
         self.become_node(Some(node), Some(address), Predecessor::Replaced)
             .await?;
+        let _never_written = fs::remove_file(self.home.succession());
         let state = ops.state(&[RecordKind::Node, RecordKind::Pin], &[]).await?;
         // The leader's pin keeps a machine out that has missed changes. This one is new.
         let pin = state.pins().get(&find_node(&state, &node.into())?.id);
@@ -530,12 +572,11 @@ impl<'a> Setup<'a> {
             return Ok(());
         };
         let remedy = match own.principal() {
-            Principal::Server(_) => format!(
-                "If `tenure init` was run here by mistake, run `tenure service leave --yes`, stop tenure-agent and \
-                 tenure-server, and delete what is in {} and {}. Then run this command again",
-                self.home.config.display(),
-                self.home.data.display()
-            ),
+            Principal::Server(_) => "Run `tenure status` here. If it shows your cluster, leave this machine as it is: \
+                 the token's machine has founded a second cluster, and must be rebuilt and invited with `tenure invite \
+                 machine NAME --as-server`. If this machine's cluster is the mistake, see \
+                 docs/operations/replace-machine.md"
+                .to_owned(),
             Principal::Node(_) | Principal::User(_) => {
                 "To replace those credentials, join with a token for a node or user, and add --again".to_owned()
             }
@@ -550,7 +591,7 @@ impl<'a> Setup<'a> {
     }
 
     /// The path of the agent's credentials file, and its configuration if it has one.
-    fn node_files(&self) -> Result<(PathBuf, Option<AgentConfig>), CommandError> {
+    pub(super) fn node_files(&self) -> Result<(PathBuf, Option<AgentConfig>), CommandError> {
         let file = self.home.agent();
         let config = file
             .exists()
@@ -569,7 +610,7 @@ impl<'a> Setup<'a> {
         args: &JoinArgs,
         invitation: &Invitation,
     ) -> Result<(), CommandError> {
-        let name = args.further.name.as_ref();
+        let name = args.further.machine.name.as_ref();
         if args.out.is_some() {
             return self
                 .join_to_file(args, invitation, node_details(None, name, invitation)?)
@@ -586,13 +627,11 @@ impl<'a> Setup<'a> {
             if config.is_none() {
                 check_free(&[SocketAddr::new(address.ip, 0)])?;
             }
-            let enrolled = self
-                .enrol(
-                    invitation,
-                    node_details(config.as_ref(), name, invitation)?,
-                    &path,
-                )
-                .await?;
+            let mut details = node_details(config.as_ref(), name, invitation)?;
+            if let Some(name) = name.filter(|_| args.spares_living && config.is_none()) {
+                details = JoinDetails::UnlessHeard(name.clone());
+            }
+            let enrolled = self.enrol(invitation, details, &path).await?;
             self.configure_agent(
                 &enrolled.credentials,
                 &enrolled.name,
@@ -654,7 +693,7 @@ impl<'a> Setup<'a> {
         args: &JoinArgs,
         invitation: &Invitation,
     ) -> Result<(), CommandError> {
-        if args.further.node || args.further.adopt {
+        if args.further.node || args.further.machine.adopt {
             return Err(CommandError::invalid(
                 "this join token is for a user, so it cannot make this machine a node",
             ));
@@ -756,7 +795,7 @@ pub(super) fn check_server_ports(address: &Address, port: u16) -> Result<(), Com
 
 /// Refuses an address at which this machine cannot listen. The cluster would record it, and use up
 /// the join token.
-fn check_free(addresses: &[SocketAddr]) -> Result<(), CommandError> {
+pub(super) fn check_free(addresses: &[SocketAddr]) -> Result<(), CommandError> {
     addresses.iter().try_for_each(|address| {
         TcpListener::bind(address).map(drop).map_err(|why| {
             CommandError::invalid(format!(

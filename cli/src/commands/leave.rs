@@ -77,7 +77,9 @@ pub(super) async fn run(args: LeaveArgs, context: &Context) -> Result<Exit, Comm
         && !args.yes
         && !agreed("the end of automatic failover for this machine's databases")?
     {
-        return context.say("Nothing was changed.").map(|_| Exit::Warning);
+        return context
+            .unchanged("Nothing was changed.")
+            .map(|_| Exit::Warning);
     }
     let said = match is_local {
         true if args.abandon => node.abandon().await?,
@@ -206,5 +208,5 @@ async fn check(file: &Path, context: &Context) -> Result<Exit, CommandError> {
             used.listen, used.service
         ));
     }
-    context.say("No database or application needs Tenure on this machine.")
+    context.unchanged("No database or application needs Tenure on this machine.")
 }

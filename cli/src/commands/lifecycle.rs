@@ -95,6 +95,8 @@ struct Changing<'a> {
     primaries: BTreeSet<ServiceName>,
     /// The services of the kind `copies` that have an instance on the node.
     holding: Vec<ServiceName>,
+    /// Whether this command has changed the lifecycle.
+    has_changed: bool,
 }
 
 impl<'a> Changing<'a> {
@@ -121,6 +123,7 @@ impl<'a> Changing<'a> {
                 .filter(keeps_copies)
                 .cloned()
                 .collect(),
+            has_changed: false,
             context,
             ops,
             args,
@@ -128,8 +131,13 @@ impl<'a> Changing<'a> {
         })
     }
 
-    /// Sets the lifecycle. A rejected drain names the items that prevent it.
+    /// Sets the lifecycle, unless the node has it. A rejected drain names the items that prevent it.
     async fn set(&mut self, to: Lifecycle, accept_loss: bool) -> Result<Done, CommandError> {
+        let revision = self.node.modified;
+        if self.node.lifecycle == to && self.args.expected.or(revision) == revision {
+            let created = None;
+            return Ok(Done { revision, created });
+        }
         let command = Command::SetLifecycle {
             node: self.node.id.into(),
             expected: self.args.expected.or(self.node.modified),
@@ -141,6 +149,7 @@ impl<'a> Changing<'a> {
             Ok(done) => {
                 // `--expected` applies to the first change only. Later ones go on from this one.
                 (self.args.expected, self.node.lifecycle) = (Expected::default(), to);
+                self.has_changed = true;
                 Ok(done)
             }
             Err(why) if to == Lifecycle::Draining => {
@@ -150,18 +159,12 @@ impl<'a> Changing<'a> {
         }
     }
 
-    /// Starts a drain. The cluster would reject a second one, but a command must be able to wait
-    /// again.
-    async fn drain(&mut self, accept_loss: bool) -> Result<Done, CommandError> {
-        if self.node.lifecycle == Lifecycle::Draining
-            && self.args.expected.or(self.node.modified) == self.node.modified
-        {
-            return Ok(Done {
-                revision: self.node.modified,
-                created: None,
-            });
+    fn view(&self, what: &str, done: Done) -> DoneView {
+        let what = format!("Node {} {what}", self.node.name);
+        match self.has_changed {
+            true => DoneView::new(what, done),
+            false => DoneView::unchanged(format!("Nothing changed. {what}"), done.revision),
         }
-        self.set(Lifecycle::Draining, accept_loss).await
     }
 
     async fn look(&mut self) -> Result<Progress, CommandError> {
@@ -285,7 +288,7 @@ impl<'a> Changing<'a> {
             #[serde(flatten)]
             progress: &'a Progress,
         }
-        let done = &DoneView::new(format!("Node {} {what}", self.node.name), done);
+        let done = &self.view(what, done);
         let heading = done.what.clone();
         let text = || lines([heading].into_iter().chain(progress.remaining()));
         self.context.out.show(&Shape { done, progress }, text)
@@ -370,23 +373,12 @@ fn primaries_on<'a>(
 pub(super) async fn activate(args: LifecycleArgs, context: &Context) -> Result<Exit, CommandError> {
     let mut changing = Changing::read(args, context).await?;
     let done = changing.set(Lifecycle::Active, false).await?;
-    context.done(&DoneView::new(
-        format!(
-            "Node {} is active, and can be given roles.",
-            changing.node.name
-        ),
-        done,
-    ))
+    context.done(&changing.view("is active, and can be given roles.", done))
 }
 
 pub(super) async fn drain(args: DrainArgs, context: &Context) -> Result<Exit, CommandError> {
     let mut changing = Changing::read(args.change, context).await?;
-    let state = if changing.node.lifecycle == Lifecycle::Draining {
-        "was draining already"
-    } else {
-        "is draining"
-    };
-    let done = changing.drain(args.accept_loss).await?;
+    let done = changing.set(Lifecycle::Draining, args.accept_loss).await?;
     let progress = match args.no_wait {
         true => changing.look().await?,
         false => {
@@ -397,11 +389,11 @@ pub(super) async fn drain(args: DrainArgs, context: &Context) -> Result<Exit, Co
     };
     let what = if progress.remaining().is_empty() {
         format!(
-            "{state}, and has no primaries or copies left. To put it back into use, run `tenure node activate {}`.",
+            "is draining, and has no primaries or copies left. To put it back into use, run `tenure node activate {}`.",
             changing.node.name
         )
     } else {
-        format!("{state}, but is not empty yet. The drain continues in the background.")
+        "is draining, but is not empty yet. The drain continues in the background.".to_owned()
     };
     changing.tell(&what, done, &progress)?;
     Ok(Exit::ok_if(args.no_wait || progress.remaining().is_empty()))
@@ -417,7 +409,7 @@ pub(super) async fn maintenance(
     // Copies stay on a node under maintenance.
     changing.holding.clear();
     if !changing.primaries.is_empty() {
-        let done = changing.drain(false).await?;
+        let done = changing.set(Lifecycle::Draining, false).await?;
         progress = changing.wait(|progress| progress.left.is_empty()).await?;
         if !progress.left.is_empty() {
             let what = "is draining and not in maintenance yet, because it still has primaries. Run this command again \
@@ -434,12 +426,22 @@ pub(super) async fn maintenance(
 }
 
 pub(super) async fn remove(args: RemoveArgs, context: &Context) -> Result<Exit, CommandError> {
-    let mut changing = Changing::read(args.change, context).await?;
+    let may_be_gone = args.change.expected.given().is_none();
+    let mut changing = match Changing::read(args.change, context).await {
+        Err(why) if may_be_gone => return context.is_gone(why),
+        changing => changing?,
+    };
+    if may_be_gone && !changing.node.is_present() {
+        return context.unchanged(&format!(
+            "Nothing changed. Node {} was removed already.",
+            changing.node.name
+        ));
+    }
     // An active node would get new copies, and would register the instances again that are removed
     // below. Draining prevents both. A joining node cannot drain, and does neither: it never had an
     // agent.
     if !changing.holding.is_empty() && changing.node.lifecycle != Lifecycle::Joining {
-        changing.drain(args.accept_loss).await?;
+        changing.set(Lifecycle::Draining, args.accept_loss).await?;
         let progress = match args.accept_loss {
             true => changing.look().await?,
             false => changing.wait(|progress| progress.copies.is_empty()).await?,

@@ -150,6 +150,9 @@ pub(super) fn tell(moved: &MovedView, context: &Context) -> Result<Exit, Command
         "{primary} is now the primary of {service} (epoch {epoch:#})."
     ));
     context.out.show(moved, || match &moved.receipt {
+        None if !moved.changed => escape(&format!(
+            "Nothing changed. {primary} is the primary of {service} already."
+        )),
         None => format!(
             "{heading}\nIts agent has not reported yet that it takes writes. Run `tenure explain {service}` \
              to see why."
@@ -159,5 +162,5 @@ pub(super) fn tell(moved: &MovedView, context: &Context) -> Result<Exit, Command
             format!("{heading}\n{outage}\n\n{}", receipts::body(receipt))
         }
     })?;
-    Ok(Exit::ok_if(moved.receipt.is_some()))
+    Ok(Exit::ok_if(moved.receipt.is_some() || !moved.changed))
 }

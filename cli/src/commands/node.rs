@@ -11,11 +11,11 @@ use crate::{
 };
 use clap::{Subcommand, builder::PossibleValuesParser};
 use tenure_client::ops::WhichNodes;
-use tenure_client::ops::{NodeDetail, NodeView, OpsErrorKind, find_node, values};
-use tenure_core::records::{NodeRecord, NodeRef, PinKind};
+use tenure_client::ops::{DoneView, NodeDetail, NodeView, find_node, values};
+use tenure_core::records::{NodeRecord, NodeRef, Pin, PinKind};
 use tenure_core::state::topology::TopologyNode;
 use tenure_core::state::{Command, RecordKind};
-use tenure_core::values::{NodeName, Revision, grammar};
+use tenure_core::values::{NodeName, grammar};
 
 /// Says which command takes a node out of use in which way.
 pub const WHICH: &str = "\
@@ -160,39 +160,22 @@ pub(super) async fn run(command: NodeCommand, context: &Context) -> Result<Exit,
             expected,
         } => set_pin(&of, &pin, lasting, expected, context).await,
         NodeCommand::Unpin { of, expected } => {
-            let (now, pinned) = read(&of.node, context).await?;
-            let none = || {
-                CommandError::new(
-                    OpsErrorKind::NotFound,
-                    format!("node {} is not pinned", now.name),
-                )
+            let (now, pin) = read(&of.node, context).await?;
+            let Some(expected) = expected.given().or(pin.map(|pin| pin.modified)) else {
+                return context.unchanged(&format!(
+                    "Nothing changed. Node {} is not pinned.",
+                    now.name
+                ));
             };
-            let (node, expected) = (now.id.into(), expected.or(pinned.ok_or_else(none)?));
+            let (what, node) = (
+                format!("Node {} is no longer pinned.", now.name),
+                now.id.into(),
+            );
             context
-                .execute(
-                    format!("Node {} is no longer pinned.", now.name),
-                    Command::RemovePin { node, expected },
-                )
+                .execute(what, Command::RemovePin { node, expected })
                 .await
         }
-        NodeCommand::Add { name, values } => {
-            let TopologyNode {
-                zone,
-                labels,
-                weight,
-            } = values::assign(TopologyNode::default(), &values, "a node")?;
-            context
-                .execute(
-                    format!("Added node {name}."),
-                    Command::AddNode {
-                        name,
-                        zone,
-                        labels,
-                        weight,
-                    },
-                )
-                .await
-        }
+        NodeCommand::Add { name, values } => add(name, &values, context).await,
         NodeCommand::Set {
             of,
             wanted,
@@ -201,11 +184,46 @@ pub(super) async fn run(command: NodeCommand, context: &Context) -> Result<Exit,
     }
 }
 
-/// A node, and the revision of its pin.
+async fn add(
+    name: NodeName,
+    given: &[values::Pair],
+    context: &Context,
+) -> Result<Exit, CommandError> {
+    let TopologyNode {
+        zone,
+        labels,
+        weight,
+    } = values::assign(TopologyNode::default(), given, "a node")?;
+    let state = context.ops().await?.state(&[RecordKind::Node], &[]).await?;
+    if let Some(now) = state.find_node(&(&name).into())
+        && values::assign(values_of(now), given, "a node")? == values_of(now)
+    {
+        let what = format!("Nothing changed. Node {name} exists already, with these values.");
+        return context.done(&DoneView::unchanged(what, now.modified));
+    }
+    let what = format!("Added node {name}.");
+    let command = Command::AddNode {
+        name,
+        zone,
+        labels,
+        weight,
+    };
+    context.execute(what, command).await
+}
+
+fn values_of(node: &NodeRecord) -> TopologyNode {
+    TopologyNode {
+        zone: node.zone.clone(),
+        labels: node.labels.clone(),
+        weight: node.weight,
+    }
+}
+
+/// A node, and its pin.
 async fn read(
     node: &NodeRef,
     context: &Context,
-) -> Result<(NodeRecord, Option<Revision>), CommandError> {
+) -> Result<(NodeRecord, Option<Pin>), CommandError> {
     let state = context
         .ops()
         .await?
@@ -214,7 +232,7 @@ async fn read(
     let node = find_node(&state, node)?;
     Ok((
         node.clone(),
-        state.pins().get(&node.id).map(|pin| pin.modified),
+        state.pins().get(&node.id).map(|pin| Pin::clone(pin)),
     ))
 }
 
@@ -233,14 +251,21 @@ async fn set_pin(
         now.name,
         grammar::until(until)
     );
+    let kind = if pin == "up" {
+        PinKind::Up
+    } else {
+        PinKind::Down
+    };
+    if let Some(old) = pinned.as_ref().filter(|_| expected.given().is_none())
+        && (old.kind, old.until, &old.reason) == (kind, until, &lasting.reason)
+    {
+        let what = format!("Nothing changed. {what}");
+        return context.done(&DoneView::unchanged(what, old.modified));
+    }
     let command = Command::SetPin {
         node: now.id.into(),
-        expected: expected.given().or(pinned),
-        kind: if pin == "up" {
-            PinKind::Up
-        } else {
-            PinKind::Down
-        },
+        expected: expected.given().or(pinned.map(|old| old.modified)),
+        kind,
         until,
         reason: lasting.reason,
     };
@@ -254,12 +279,14 @@ async fn set(
     context: &Context,
 ) -> Result<Exit, CommandError> {
     let (now, _) = read(node, context).await?;
-    let base = TopologyNode {
-        zone: now.zone,
-        labels: now.labels,
-        weight: now.weight,
-    };
-    let wanted = values::assign(base, &wanted.values, "a node")?;
+    let wanted = values::assign(values_of(&now), &wanted.values, "a node")?;
+    if wanted == values_of(&now) && expected.or(now.modified) == now.modified {
+        let what = format!(
+            "Nothing changed. Node {} has these values already.",
+            now.name
+        );
+        return context.done(&DoneView::unchanged(what, now.modified));
+    }
     let command = Command::UpdateNode {
         node: now.id.into(),
         expected: expected.or(now.modified),

@@ -163,7 +163,8 @@ impl Patch<'_> {
                 Ok(PatchTurn::Ready) => return Ok(()),
                 Ok(PatchTurn::Locked) => {
                     self.took_lock = true;
-                    format!("{} has taken the lock.", self.node)
+                    self.remark("This machine has taken the lock.");
+                    continue;
                 }
                 Ok(PatchTurn::Waiting(why) | PatchTurn::Preparing(why)) => why,
                 Err(why) => passing(why)?,
@@ -215,7 +216,7 @@ impl Patch<'_> {
                 Ok(true) => {
                     return self
                         .context
-                        .say(&format!("{} is patched, and in sync again.", self.node));
+                        .changed(&format!("{} is patched, and in sync again.", self.node));
                 }
                 Ok(false) => format!(
                     "The instances and proxies of {} have yet to show that they work.",
@@ -253,7 +254,7 @@ impl Patch<'_> {
     }
 
     fn say_reboot(&self) -> Result<Exit, CommandError> {
-        self.context.say(&format!(
+        self.context.changed(&format!(
             "{} keeps the lock until it has rebooted, and is in sync again.",
             self.node
         ))

@@ -8,7 +8,8 @@ use crate::{
 use clap::{Args, Subcommand};
 use tenure_client::{
     Target,
-    ops::{DigestComparison, DigestView, StatusView},
+    access::Entry,
+    ops::{DigestComparison, DigestView, Ops, ServerView, StatusView},
 };
 use tenure_core::health::Severity;
 use tenure_core::values::{Endpoint, ServerId};
@@ -81,6 +82,11 @@ pub struct Addresses {
 pub(super) async fn run(command: RaftCommand, context: &Context) -> Result<Exit, CommandError> {
     let (ops, out) = (context.ops().await?, context.out);
     let admin = ops.client().admin();
+    if let Some((server, what)) = holds_already(&command, &ops).await {
+        let what = format!("Nothing changed. {what}");
+        let shape = serde_json::json!({ "what": what, "server": server, "changed": false });
+        return out.show(&shape, || what).map(|()| Exit::Ok);
+    }
     let (server, what) = match command {
         RaftCommand::Status => {
             let status = ops.status().await?.of_servers();
@@ -129,8 +135,49 @@ pub(super) async fn run(command: RaftCommand, context: &Context) -> Result<Exit,
             )
         }
     };
-    let shape = serde_json::json!({ "what": what, "server": server });
+    let shape = serde_json::json!({ "what": what, "server": server, "changed": true });
     out.show(&shape, || what).map(|()| Exit::Ok)
+}
+
+/// The server of a command whose wanted state holds, and that state in words.
+async fn holds_already(command: &RaftCommand, ops: &Ops) -> Option<(u64, String)> {
+    let find = async |id: u64| {
+        let servers = ops.status().await.ok()?.servers;
+        // Without a leader, the list may be out of date.
+        servers.iter().find(|server| server.leader)?;
+        let mut servers = servers.into_iter();
+        Some(servers.find(|server| server.id == id))
+    };
+    let find_at = async |at: &Addresses| {
+        let is_there =
+            |now: &ServerView| now.raft == at.raft.as_str() && now.api == at.api.as_str();
+        find(at.id).await?.filter(is_there)
+    };
+    let (id, state) = match command {
+        RaftCommand::Add { server, learner } => {
+            find_at(server).await.filter(|now| now.voter || *learner)?;
+            (server.id, "is part of the cluster already")
+        }
+        RaftCommand::Move(server) => (find_at(server).await?.id, "has these addresses already"),
+        RaftCommand::Transfer { to: Some(id) } => {
+            find(*id).await?.filter(|now| now.leader)?;
+            (*id, "is the leader already")
+        }
+        RaftCommand::Remove { id } => {
+            // A server that was invited, but never ran, has a key and no place in the group.
+            let is_valid = |entry: &Entry| {
+                entry.kind == "server" && entry.name == id.to_string() && entry.standing == "valid"
+            };
+            let has_key = ops.who().await.is_ok_and(|all| all.iter().any(is_valid));
+            (find(*id).await?.is_none() && !has_key)
+                .then_some((*id, "is not part of the cluster"))?
+        }
+        RaftCommand::Transfer { to: None }
+        | RaftCommand::Status
+        | RaftCommand::Digest
+        | RaftCommand::Checkpoint { .. } => return None,
+    };
+    Some((id, format!("Server {id} {state}.")))
 }
 
 fn logs(out: Out, status: &StatusView) -> String {

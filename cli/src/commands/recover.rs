@@ -304,6 +304,7 @@ impl Restoring<'_> {
         plan: &[Section],
     ) -> Result<Exit, CommandError> {
         let shape = serde_json::json!({
+            "changed": true,
             "server": config.server(),
             "revision": restored.state.revision(),
             "gone": restored.state.recovery().assurances.gone,

@@ -1,4 +1,5 @@
-//! `invite server --replace`: takes a dead machine's server out, and invites its successor.
+//! `invite server --replace` and `invite machine`: invite the successor of a dead machine, whose
+//! server goes.
 //!
 //! The node keeps its record, with its zone, labels and instances. The successor takes it over when
 //! it joins, and its empty databases then count as new data, as after the loss of a disk.
@@ -13,9 +14,42 @@ use tenure_client::{
     access::{Invitation, TokenOptions},
     ops::{Ops, OpsErrorKind, ServerView, find_node},
 };
+use tenure_core::access::AccessRole;
 use tenure_core::state::{RecordKind, State};
 use tenure_core::values::grammar::listed;
 use tenure_core::values::{NodeName, ServerId};
+
+/// Invites a machine by its name, whether or not the cluster has had one of that name.
+pub(super) async fn invite_machine(
+    name: &NodeName,
+    options: TokenOptions,
+    context: &Context,
+) -> Result<Exit, CommandError> {
+    let ops = context.ops().await?;
+    let state = ops.state(&[RecordKind::Node], &[]).await?;
+    let servers = ops.status().await?.servers;
+    let has_server = servers
+        .iter()
+        .any(|server| server.node.as_ref() == Some(name));
+    let known = state.find_node(&name.into()).map(|_| name);
+    let is_dead = known.is_some() && sign_of_life(&ops, known, None).await?.is_none();
+    if has_server || (is_dead && options.role == AccessRole::Server) {
+        let options = TokenOptions::new(AccessRole::Server, "").with_valid(options.valid);
+        return invite(name, options, context).await;
+    }
+    let is_node = options.role == AccessRole::Node;
+    if is_node {
+        refuse_living(&ops, known, None).await?;
+    }
+    let options = options.with_replaces(is_node && known.is_some());
+    let token = ops.client().access().invite(&options).await?;
+    let shape =
+        json!({ "changed": true, "role": options.role, "name": name, "uses": 1, "token": token });
+    context
+        .out
+        .line(&shape, || escape(&token))
+        .map(|()| Exit::Ok)
+}
 
 pub(super) async fn invite(
     machine: &NodeName,
@@ -59,14 +93,14 @@ pub(super) async fn invite(
         token = Invitation::parse(&token)?.text_for_successor_of(node.clone());
     }
     said.push(format!(
-        "Run `tenure join TOKEN{flags}` with this join token on the new machine. The token is valid for {}; keep it secret.",
+        "On the new machine, run `tenure join TOKEN{flags}` with this join token, or give it to `tenure up`. The token is valid for {}; keep it secret.",
         tenure_core::values::Period(options.valid.into())
     ));
     if !context.out.json {
         said.iter().for_each(|line| remark(line));
     }
     let removed = server.map(|server| server.id);
-    let shape = json!({ "role": options.role, "name": node, "uses": 1, "token": token, "removed_server": removed });
+    let shape = json!({ "changed": true, "role": options.role, "name": node, "uses": 1, "token": token, "removed_server": removed });
     context
         .out
         .line(&shape, || escape(&token))
@@ -99,19 +133,8 @@ async fn refuse_living(
     node: Option<&NodeName>,
     server: Option<&ServerView>,
 ) -> Result<(), CommandError> {
-    let is_heard = match node {
-        Some(node) => ops
-            .node(&node.into())
-            .await?
-            .node
-            .silent_ms
-            .is_some_and(|silent| silent < SILENT_FOR_MS),
-        None => false,
-    };
-    let sign = match server.filter(|server| server.reachable) {
-        Some(server) => format!("its server {} still answers", server.id),
-        None if is_heard => "its agent has just sent a heartbeat".to_owned(),
-        None => return Ok(()),
+    let Some(sign) = sign_of_life(ops, node, server).await? else {
+        return Ok(());
     };
     Err(CommandError::new(
         OpsErrorKind::Refused,
@@ -119,6 +142,41 @@ async fn refuse_living(
             "that machine is not dead, because {sign}. Check the name with `tenure status`, or shut the machine down first"
         ),
     ))
+}
+
+/// What shows that a machine is at work.
+pub(super) async fn sign_of_life(
+    ops: &Ops,
+    node: Option<&NodeName>,
+    server: Option<&ServerView>,
+) -> Result<Option<String>, CommandError> {
+    let is_heard = match node {
+        Some(node) => is_heard(ops, node).await?,
+        None => false,
+    };
+    Ok(match server.filter(|server| server.reachable) {
+        Some(server) => Some(format!("its server {} still answers", server.id)),
+        None => is_heard.then(|| "its agent has just sent a heartbeat".to_owned()),
+    })
+}
+
+/// A new leader has heard nobody yet. Its word counts once it has listened for long enough.
+async fn is_heard(ops: &Ops, node: &NodeName) -> Result<bool, CommandError> {
+    let silence = async || Ok::<_, CommandError>(ops.node(&node.into()).await?.node.silent_ms);
+    let term = async || {
+        let servers = ops.status().await?.servers;
+        Ok::<_, CommandError>(servers.iter().filter_map(|server| server.term).max())
+    };
+    loop {
+        if let Some(silent) = silence().await? {
+            return Ok(silent < SILENT_FOR_MS);
+        }
+        let before = term().await?;
+        tokio::time::sleep(std::time::Duration::from_millis(SILENT_FOR_MS)).await;
+        if silence().await?.is_none() && term().await? == before {
+            return Ok(false);
+        }
+    }
 }
 
 /// How long an agent must have been silent. That is several heartbeats of the slowest kind.

@@ -171,7 +171,10 @@ pub(super) async fn run(command: ServiceCommand, context: &Context) -> Result<Ex
             service: name,
             expected,
         } => {
-            let state = context.ops().await?.service_state(&name).await?;
+            let state = match context.ops().await?.service_state(&name).await {
+                Err(why) if expected.given().is_none() => return context.is_gone(why.into()),
+                state => state?,
+            };
             let expected = expected.or(find_service(&state, &name)?.modified);
             context
                 .execute(
@@ -207,7 +210,7 @@ async fn add(
         .get(&name)
         .is_some_and(|service| is_as_given(service.policy))
     {
-        return context.say(&format!(
+        return context.unchanged(&format!(
             "Nothing changed. Service {name} exists already, with these values."
         ));
     }

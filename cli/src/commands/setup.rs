@@ -1,16 +1,19 @@
-//! What `init`, `join` and `adopt` have done. Each of them can be repeated, and then says that
+//! What `up`, `init`, `join` and `adopt` have done. Each of them can be repeated, and then says that
 //! nothing changed.
 
 use super::{Context, check::Checked};
 use crate::home::Home;
+use crate::own_file::{PUBLIC, write_own};
 use crate::units::Units;
 use crate::{
     exit::{CommandError, Exit},
     output::lines,
 };
 use serde::Serialize;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use tenure_core::health::Severity;
+use tenure_host::{address, secret};
 
 /// One run of a command that sets this machine up.
 pub(super) struct Setup<'a> {
@@ -19,6 +22,11 @@ pub(super) struct Setup<'a> {
     pub(super) units: Option<Units>,
     pub(super) context: &'a Context,
     pub(super) report: Report,
+    /// How many agents must run before a service gets its first primary. With fewer, the one
+    /// database that has the data may be missing.
+    pub(super) awaited_nodes: usize,
+    /// False if some of those cannot come before this command has ended.
+    pub(super) are_all_invited: bool,
 }
 
 impl<'a> Setup<'a> {
@@ -29,7 +37,73 @@ impl<'a> Setup<'a> {
             home,
             context,
             report: Report::default(),
+            awaited_nodes: 0,
+            are_all_invited: true,
         }
+    }
+
+    /// As [`Self::state_address`], but only if no machine can be rolled back to 0.3.0 any more,
+    /// which cannot read such files.
+    pub(super) async fn state_address_unless_upgrading(
+        &mut self,
+        own: IpAddr,
+    ) -> Result<(), CommandError> {
+        if own == Ipv4Addr::LOCALHOST || self.files_with(own).is_empty() {
+            return Ok(());
+        }
+        let level = self
+            .context
+            .ops()
+            .await?
+            .cluster()
+            .await?
+            .settings
+            .feature_level;
+        if level >= 2 {
+            self.state_address(own)?;
+        }
+        Ok(())
+    }
+
+    /// Moves this machine's address from its configurations into the one file that they refer to.
+    pub(super) fn state_address(&mut self, own: IpAddr) -> Result<(), CommandError> {
+        let files = self.files_with(own);
+        if files.is_empty() {
+            return Ok(());
+        }
+        self.write_address(own)?;
+        for (file, text) in files {
+            let written = file
+                .canonicalize()
+                .and_then(|file| secret::write(&file, text.as_bytes()));
+            written.map_err(|why| CommandError::local(format!("cannot write {why}")))?;
+        }
+        let file = address::file_of(&self.home.agent());
+        self.report.changed(format!(
+            "Wrote this machine's address to {}.",
+            file.display()
+        ));
+        Ok(())
+    }
+
+    pub(super) fn write_address(&self, own: IpAddr) -> Result<(), CommandError> {
+        let file = address::file_of(&self.home.agent());
+        write_own(&file, &format!("{own}\n"), PUBLIC).map(drop)
+    }
+
+    /// The configurations that spell out an address, each with a text that refers to it instead.
+    fn files_with(&self, own: IpAddr) -> Vec<(PathBuf, String)> {
+        // Other values may refer to the address that is stated already.
+        if address::read(&self.home.agent()).is_ok_and(|stated| stated != own) {
+            return Vec::new();
+        }
+        let with_text = |file: PathBuf| {
+            let text = std::fs::read_to_string(&file).ok()?;
+            let referring = address::refer(&text, own);
+            (referring != text).then_some((file, referring))
+        };
+        let files = [self.home.server(), self.home.agent()];
+        files.into_iter().filter_map(with_text).collect()
     }
 }
 
@@ -62,6 +136,10 @@ impl Report {
     pub(super) fn changed(&mut self, what: impl ToString) {
         self.changed = true;
         self.changes.push(what.to_string());
+    }
+
+    pub(super) fn has_changed(&self) -> bool {
+        self.changed
     }
 
     pub(super) fn found(&mut self, identity: String, file: PathBuf) {

@@ -123,7 +123,7 @@ pub(super) async fn run(args: SupportArgs, context: &Context) -> Result<Exit, Co
     write(&args.file, &parts).map_err(|why| {
         CommandError::local(format!("cannot write {file}: {why}. Name a file that does not exist yet, in a writable directory"))
     })?;
-    context.say(&format!(
+    context.changed(&format!(
         "Wrote {file} with {}. Look through them before you send the archive.",
         tenure_core::values::grammar::counted(parts.len(), "file")
     ))

@@ -29,6 +29,8 @@ pub enum JoinDetails {
     Invited,
     /// The name of a node.
     Node(NodeName),
+    /// The name of a node. The cluster refuses the join while it hears another machine of that name.
+    UnlessHeard(NodeName),
     /// The name of a node, and the id that it had before its cluster was restored.
     Returning(NodeName, NodeId),
     /// The name of a node whose agent has joined since this machine booted, and as which member.
@@ -142,6 +144,9 @@ impl Invitation {
         match place {
             JoinDetails::Invited => {}
             JoinDetails::Node(name) => request.node = name.into(),
+            JoinDetails::UnlessHeard(name) => {
+                (request.node, request.unless_heard) = (name.into(), true)
+            }
             JoinDetails::Returning(name, was) => (request.node, request.was) = (name.into(), was.0),
             JoinDetails::Running(name, member) => {
                 (request.node, request.was) = (name.into(), member.node.0);

@@ -19,7 +19,9 @@ use tenure_core::records::{Discard, Health, Mode, NodeRef, Policy, Scope, Subjec
 use tenure_core::state::topology::{PlanBlocker, PlanStep};
 use tenure_core::state::topology::{Topology, TopologyPlan};
 use tenure_core::state::{Command, Created, Done, RecordKind, State};
-use tenure_core::values::limits::{BATCH_COMMANDS_MAX, RECEIPTS_PER_SERVICE_MAX};
+use tenure_core::values::limits::{
+    BATCH_COMMANDS_MAX, INSTANCES_MAX, NODES_MAX, RECEIPTS_PER_SERVICE_MAX, SERVICES_MAX,
+};
 use tenure_core::values::{
     Epoch, NodeId, Note, Period, Revision, ServiceName, Timestamp, Worded, grammar,
 };
@@ -32,6 +34,8 @@ use tokio::time::{Instant, sleep};
 pub struct DoneView {
     /// What was done, in words.
     pub what: String,
+    /// False if the wanted state held already.
+    pub changed: bool,
     pub revision: Revision,
     /// The id of the node that the command added.
     pub node: Option<NodeId>,
@@ -44,6 +48,7 @@ impl DoneView {
     pub fn unchanged(what: impl ToString, revision: Revision) -> Self {
         Self {
             what: what.to_string(),
+            changed: false,
             revision,
             node: None,
             epoch: None,
@@ -54,6 +59,7 @@ impl DoneView {
     pub fn new(what: impl ToString, done: Done) -> Self {
         let mut view = Self {
             what: what.to_string(),
+            changed: true,
             revision: done.revision,
             node: None,
             epoch: None,
@@ -88,6 +94,7 @@ pub struct StartView {
 #[non_exhaustive]
 pub struct ReviewView {
     pub what: String,
+    pub changed: bool,
     /// Empty when no failover was open.
     pub epochs: Vec<Epoch>,
     /// The revision of the change; null when nothing changed.
@@ -106,6 +113,8 @@ pub struct PlanView {
     pub blockers: Vec<Worded<PlanBlocker>>,
     /// Whether the steps were carried out.
     pub applied: bool,
+    /// The same as `applied`, under the name that every other change uses.
+    pub changed: bool,
     /// The revision after the steps; null when they were not carried out.
     pub revision: Option<Revision>,
     #[serde(skip)]
@@ -132,6 +141,7 @@ pub enum Unlisted {
 
 /// A scope, as it was found in the cluster's records.
 struct PauseTarget {
+    revision: Revision,
     scope: Scope,
     /// The scope by its name.
     subject: Subject,
@@ -429,14 +439,35 @@ impl Ops {
     ) -> Result<MovedView, Error> {
         let service = &names::service(service)?;
         let state = self.node_records(Some(service)).await?;
-        if let Some(node) = &to {
-            find_node(&state, node)?;
+        if let Some(node) = &to
+            && let Some(unmoved) = self.unmoved(service, find_node(&state, node)?.id).await
+        {
+            return Ok(unmoved);
         }
         let admin = self.client.admin();
         let result = admin
             .switchover_discarding(service, to, discard, reason)
             .await;
         moved_view(&state, service, result)
+    }
+
+    /// The answer to a switchover if its target serves as the primary already.
+    async fn unmoved(&self, service: &ServiceName, to: NodeId) -> Option<MovedView> {
+        let reply = self
+            .primary(service)
+            .await
+            .ok()
+            .filter(|reply| reply.serving);
+        let now = reply?.answer;
+        let primary = now.primary.filter(|primary| primary.node_id == to)?;
+        Some(MovedView {
+            changed: false,
+            service: service.clone(),
+            primary: primary.node,
+            primary_id: to,
+            epoch: now.epoch,
+            receipt: None,
+        })
     }
 
     /// Replaces a failed primary, as [`Admin::failover`](crate::Admin::failover) does.
@@ -550,6 +581,7 @@ impl Ops {
             let what = format!("{service} has no failover to review.");
             return Ok(ReviewView {
                 what,
+                changed: false,
                 epochs,
                 revision: None,
             });
@@ -569,6 +601,7 @@ impl Ops {
             .await?;
         Ok(ReviewView {
             what: done.what,
+            changed: true,
             epochs,
             revision: Some(done.revision),
         })
@@ -605,6 +638,14 @@ impl Ops {
         let target = self.pause_target(of).await?;
         let (subject, ends) = (&target.subject, grammar::until(until));
         let mut what = format!("Automatic failover and repair are paused for {subject} {ends}.");
+        if let Some(old) = target.pause.as_ref().filter(|_| expected.is_none())
+            && (old.until, &old.reason) == (until, &reason)
+        {
+            return Ok(DoneView::unchanged(
+                format!("Nothing changed. {what}"),
+                old.modified,
+            ));
+        }
         if let Some(old) = target.pause.as_ref().filter(|old| old.reason != reason) {
             let old_one = format!("{} (\"{}\")", grammar::until(old.until), old.reason);
             let is_longer = until.is_some_and(|until| old.until.is_none_or(|old| old > until));
@@ -631,9 +672,16 @@ impl Ops {
         let target = self.pause_target(of).await?;
         let subject = target.subject;
         let Some(pause) = target.pause else {
-            return Err(not_found(format!(
-                "{subject} has no pause to end. Run `tenure cluster show` to see all pauses"
-            )));
+            let what = format!(
+                "{subject} has no pause of its own. `tenure cluster show` lists all pauses"
+            );
+            return match expected {
+                Some(_) => Err(not_found(what)),
+                None => Ok(DoneView::unchanged(
+                    format!("Nothing changed, because {what}."),
+                    target.revision,
+                )),
+            };
         };
         let command = Command::RemovePause {
             scope: target.scope,
@@ -657,6 +705,7 @@ impl Ops {
         };
         Ok(PauseTarget {
             subject: Subject::of_scope(&state, &scope),
+            revision: state.revision(),
             pause: state.pauses().get(&scope).cloned(),
             scope,
         })
@@ -672,10 +721,16 @@ impl Ops {
         let name = &names::service(name)?;
         let state = self.service_state(name).await?;
         let service = find_service(&state, name)?;
+        let policy = values::changed_policy(service.policy, given)?;
+        let expected = expected.unwrap_or(service.modified);
+        if (policy, expected) == (service.policy, service.modified) {
+            let what = format!("Nothing changed. The policy of {name} has these values already.");
+            return Ok(DoneView::unchanged(what, expected));
+        }
         let command = Command::UpdateService {
             name: name.clone(),
-            expected: expected.unwrap_or(service.modified),
-            policy: values::changed_policy(service.policy, given)?,
+            expected,
+            policy,
         };
         self.execute(format!("Changed the policy of {name}."), command)
             .await
@@ -704,24 +759,31 @@ impl Ops {
             )));
         }
         let mut commands = Vec::new();
-        if !settings.is_empty() {
-            let wanted = values::assign(current.settings, &settings, "the cluster")?;
+        let is_stale = |modified| expected.is_some_and(|expected| expected != modified);
+        let wanted = values::assign(current.settings.clone(), &settings, "the cluster")?;
+        let differs = values::pairs(&wanted) != of_settings;
+        if !settings.is_empty() && (differs || is_stale(wanted.modified)) {
             commands.push(Command::SetSettings {
                 expected: expected.unwrap_or(wanted.modified),
                 history_max: wanted.history_max,
                 clients_max: wanted.clients_max,
             });
         }
-        if !automation.is_empty() {
-            let automation = values::assign(current.automation, &automation, "the cluster")?;
-            automation
+        let latest = wanted.modified.max(current.automation.modified);
+        let wanted = values::assign(current.automation, &automation, "the cluster")?;
+        let differs = values::pairs(&wanted) != values::pairs(&current.automation);
+        if !automation.is_empty() && (differs || is_stale(wanted.modified)) {
+            wanted
                 .validate()
                 .map_err(|why| Error::Invalid(why.to_string()))?;
-            let expected = expected.unwrap_or(automation.modified);
             commands.push(Command::SetAutomation {
-                expected,
-                automation,
+                expected: expected.unwrap_or(wanted.modified),
+                automation: wanted,
             });
+        }
+        if commands.is_empty() {
+            let what = "Nothing changed. The cluster has these settings already.";
+            return Ok(DoneView::unchanged(what, latest));
         }
         self.execute(
             "Changed the settings of the cluster.",
@@ -737,6 +799,7 @@ impl Ops {
         let steps = plan.steps.iter().map(|step| Worded::new(step.what.clone()));
         let kinds = [RecordKind::Node, RecordKind::Service, RecordKind::Instance];
         let state = self.state(&kinds, &[]).await?;
+        check_size(&state, topology, &plan)?;
         let changes = plan
             .steps
             .iter()
@@ -746,6 +809,7 @@ impl Ops {
             steps: steps.collect(),
             blockers: plan.blockers.iter().cloned().map(Worded::new).collect(),
             applied: false,
+            changed: false,
             revision: None,
             plan,
         })
@@ -759,8 +823,44 @@ impl Ops {
             view.revision = Some(self.client.admin().execute(batch).await?.revision);
         }
         view.applied = view.revision.is_some();
+        view.changed = view.applied;
         Ok(())
     }
+}
+
+/// Refuses an empty topology, which a failed generator leaves, and one over a limit. A long plan is
+/// carried out in parts, so the cluster's own check would come after the first of them.
+fn check_size(state: &State, topology: &Topology, plan: &TopologyPlan) -> Result<(), Error> {
+    let has_any =
+        !state.services().is_empty() || state.nodes().values().any(|node| node.is_present());
+    if topology.nodes.is_empty() && topology.services.is_empty() && has_any {
+        let why = "the topology has no node and no service. Check what wrote the file, or begin with `tenure cluster export`";
+        return Err(Error::Invalid(why.to_owned()));
+    }
+    let added = |is_addition: fn(&Command) -> bool| {
+        let steps = plan.steps.iter();
+        steps.filter(|step| is_addition(&step.command)).count()
+    };
+    let nodes = added(|command| matches!(command, Command::AddNode { .. }));
+    let services = added(|command| matches!(command, Command::AddService { .. }));
+    let instances = added(|command| matches!(command, Command::AddInstance { .. }));
+    for (what, count, most) in [
+        ("nodes", state.nodes().len() + nodes, NODES_MAX),
+        ("services", state.services().len() + services, SERVICES_MAX),
+        (
+            "instances",
+            state.instance_count() + instances,
+            INSTANCES_MAX,
+        ),
+    ] {
+        if count > most {
+            return Err(Error::Invalid(format!(
+                "with this topology the cluster would have {count} {what}, but the limit is {most}. Remove some first, \
+                 or use a second cluster"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Whether the first primary was refused only because its agent or the leader is not there yet.
@@ -865,6 +965,7 @@ fn moved_view(
     }
     let moved = result?;
     Ok(MovedView {
+        changed: true,
         service: service.clone(),
         primary: node_name(state, moved.node),
         primary_id: moved.node,

@@ -174,6 +174,8 @@ pub struct ZoneForecastView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct MovedView {
+    /// False if the wanted node was the primary already. There is no receipt then.
+    pub changed: bool,
     pub service: ServiceName,
     /// The node of the new primary.
     pub primary: String,

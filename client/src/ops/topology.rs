@@ -90,7 +90,7 @@ pub fn print(state: &State) -> String {
             lines.push(format!("zone = {}", quoted(zone.as_str())));
         }
         for (key, value) in node.labels.iter() {
-            lines.push(format!("labels.{} = {}", quoted(key), quoted(value)));
+            lines.push(format!("labels.{} = {}", quoted_key(key), quoted(value)));
         }
     }
     for (name, service) in state.services() {
@@ -122,6 +122,12 @@ pub fn print(state: &State) -> String {
         }
     }
     lines.join("\n").trim_start().to_owned()
+}
+
+/// A value with both kinds of quotes is printed as a string of several lines, which no key may be.
+/// JSON's strings are valid keys.
+fn quoted_key(key: &str) -> serde_json::Value {
+    key.into()
 }
 
 fn parse_service(section: ServiceSection) -> Result<TopologyService, Error> {

@@ -50,10 +50,7 @@ impl WayIn {
 }
 
 /// The ways in that the log has for a service.
-pub(crate) fn recorded<'a>(
-    state: &'a State,
-    service: &'a ServiceName,
-) -> impl Iterator<Item = WayIn> {
+pub fn recorded<'a>(state: &'a State, service: &'a ServiceName) -> impl Iterator<Item = WayIn> {
     let nodes = state
         .proxying(service)
         .filter_map(|node| state.nodes().get(&node));

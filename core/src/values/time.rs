@@ -132,8 +132,8 @@ impl Moment {
     }
 }
 
-/// A length of time as people write it in flags and files: a whole number and a unit, such as
-/// `350ms`, `10s`, `2m`, `1h` or `7d`. At most a year. Zero needs no unit.
+/// A length of time as people write it in flags and files: numbers with units, such as
+/// `350ms`, `1.5s`, `2m`, `1h30m` or `7d`. At most a year. Zero needs no unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Period(pub Millis);
 
@@ -164,7 +164,8 @@ impl fmt::Display for PeriodError {
 impl std::error::Error for PeriodError {}
 
 impl Period {
-    const FORM: &str = "a whole number with ms, s, m, h or d, such as \"350ms\", up to a year";
+    const FORM: &str =
+        "a number with ms, s, m, h or d, such as \"350ms\" or \"1h30m\", up to a year";
     const YEAR_MS: u64 = 366 * 86_400_000;
 
     /// This many milliseconds.
@@ -196,17 +197,33 @@ impl std::str::FromStr for Period {
     type Err = PeriodError;
 
     fn from_str(text: &str) -> Result<Self, PeriodError> {
-        let in_unit = |(unit, ms): &(&str, u64)| {
-            let number: u64 = text.strip_suffix(unit)?.parse().ok()?;
-            number.checked_mul(*ms)
-        };
-        let ms = UNITS
-            .iter()
-            .find_map(in_unit)
-            .or((text == "0").then_some(0));
+        let ms = sum_of_terms(text).or((text == "0").then_some(0));
         ms.filter(|ms| *ms <= Self::YEAR_MS)
             .map(Self::from_millis)
             .ok_or_else(|| PeriodError(text.chars().take(40).collect()))
+    }
+}
+
+/// The milliseconds of a text such as `1h30m` or `1.5s`. Each unit must be shorter than the one
+/// before it, and each term a whole number of milliseconds.
+fn sum_of_terms(text: &str) -> Option<u64> {
+    let (mut rest, mut units, mut sum) = (text, UNITS.iter(), 0_u64);
+    loop {
+        let (number, after) = rest.split_at(rest.find(char::is_alphabetic)?);
+        let letters = after.find(|at: char| !at.is_alphabetic());
+        let (unit, after) = after.split_at(letters.unwrap_or(after.len()));
+        let (_, unit_ms) = units.find(|(name, _)| *name == unit)?;
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        let digits: u64 = [whole, fraction].concat().parse().ok()?;
+        let scale = 10_u64.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+        let scaled = digits.checked_mul(*unit_ms)?;
+        let term = scaled
+            .checked_div(scale)
+            .filter(|_| scaled.is_multiple_of(scale))?;
+        (rest, sum) = (after, sum.checked_add(term)?);
+        if rest.is_empty() {
+            return Some(sum);
+        }
     }
 }
 
@@ -272,13 +289,19 @@ mod tests {
             assert_eq!(text.parse(), Ok(Period::from_millis(ms)));
             assert_eq!(Period::from_millis(ms).to_string(), text);
         }
+        for (text, ms) in [("1.5s", 1_500), ("1h30m", 5_400_000), ("0.25h1ms", 900_001)] {
+            assert_eq!(text.parse(), Ok(Period::from_millis(ms)));
+        }
         assert_eq!("0".parse(), Ok(Period::default()));
         for bad in [
             "",
             "10",
             "s",
             "-1s",
-            "1.5s",
+            "0.5ms",
+            "1s1h",
+            "1h30",
+            "1.2.3s",
             "1 s",
             "367d",
             "18446744073709551615h",

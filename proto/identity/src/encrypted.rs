@@ -14,6 +14,11 @@ const ROUNDS: NonZeroU32 = NonZeroU32::new(600_000).unwrap();
 
 /// Each salt gives a new key, and each key encrypts once. So a fixed nonce is safe.
 fn key(passphrase: &str, salt: &[u8]) -> io::Result<(LessSafeKey, Nonce)> {
+    let key = derive(passphrase, salt)?;
+    Ok((key, Nonce::assume_unique_for_key([0; 12])))
+}
+
+pub(super) fn derive(passphrase: &str, salt: &[u8]) -> io::Result<LessSafeKey> {
     let mut key = [0; 32];
     pbkdf2::derive(
         pbkdf2::PBKDF2_HMAC_SHA256,
@@ -24,7 +29,7 @@ fn key(passphrase: &str, salt: &[u8]) -> io::Result<(LessSafeKey, Nonce)> {
     );
     let key = UnboundKey::new(&AES_256_GCM, &key)
         .map_err(|_| io::Error::other("cannot derive an AES key from the passphrase"))?;
-    Ok((LessSafeKey::new(key), Nonce::assume_unique_for_key([0; 12])))
+    Ok(LessSafeKey::new(key))
 }
 
 /// Encrypts `secret`. This blocks the thread for about a tenth of a second.

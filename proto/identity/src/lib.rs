@@ -7,6 +7,7 @@
 mod certificate;
 mod encrypted;
 mod file;
+mod founding;
 mod key;
 mod pem;
 mod signer;
@@ -20,6 +21,7 @@ use aws_lc_rs::rand::{SecureRandom as _, SystemRandom};
 pub use certificate::{Presented, canonical_host, key_of, names_host};
 pub use encrypted::{decrypt, encrypt};
 pub use file::CredentialsFile;
+pub use founding::FoundingKey;
 pub use key::{PrivateKey, PublicKey, fingerprint};
 pub use signer::Signer;
 pub use succession::Succession;

@@ -8998,6 +8998,9 @@ pub struct EnrolRequest {
     /// the node's machine.
     #[prost(uint64, optional, tag = "7")]
     pub running: ::core::option::Option<u64>,
+    /// Refuse if the servers still hear an agent of the node with this name.
+    #[prost(bool, tag = "8")]
+    pub unless_heard: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SponsorRequest {

@@ -26,6 +26,7 @@ pub(super) const REQUEST_BYTES_MAX: usize = 64 << 10;
 pub(super) struct Service {
     pub(super) consensus: Consensus,
     pub(super) reads: Reads,
+    pub(super) hub: Arc<crate::hub::HeartbeatHub>,
 }
 
 impl Service {

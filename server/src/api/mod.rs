@@ -69,6 +69,7 @@ pub(crate) async fn routes(
     let access = AccessServer::new(access::Service {
         consensus: consensus.clone(),
         reads: reads.clone(),
+        hub: hub.clone(),
     });
     let listings = listings::ListingCache::new(consensus.clone(), reads.clone());
     let health_rounds = Arc::new(admin::HealthRounds::new(

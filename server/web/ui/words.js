@@ -62,7 +62,7 @@ export const fence = ({ fence, from }) => ({
   confirmed: `The agent of ${from} confirmed that it takes no more writes.`,
   exited: `The agent of ${from} saw the process exit.`,
   lease_over: `The lease of ${from} expired after ${length(fence.silent_ms)} without a sign of life. It did not confirm that it had stopped.`,
-  operator: `An operator stated that ${from} is off (--fenced).`,
+  operator: `An operator stated that ${from} is off.`,
 })[fence.proof] ?? fence.proof;
 
 const cameBack = ({ returned }) => ['ahead', 'diverged'].includes(returned?.rejoin);

@@ -1,6 +1,7 @@
 //! Machines with a directory and a wall clock of their own, on which the command line runs.
 
 use std::process::Command;
+use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use tempfile::TempDir;
@@ -17,7 +18,7 @@ pub struct Machine {
     pub ahead: i64,
     /// How many milliseconds its disk adds to each sync.
     pub sync_ms: u32,
-    pub dir: TempDir,
+    pub dir: Arc<TempDir>,
 }
 
 impl Machine {
@@ -26,7 +27,16 @@ impl Machine {
             daemon: None,
             ahead: 0,
             sync_ms: 0,
-            dir: tempfile::tempdir().expect("a directory"),
+            dir: tempfile::tempdir().expect("a directory").into(),
+        }
+    }
+
+    /// The same machine, for one more process.
+    pub fn sharing_files(&self) -> Self {
+        Self {
+            daemon: None,
+            dir: self.dir.clone(),
+            ..*self
         }
     }
 

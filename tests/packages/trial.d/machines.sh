@@ -1,4 +1,4 @@
-# The three machines of tests/packages/trial.
+# The machines of tests/packages/trial.
 
 # Becomes process 1 of machine $1. The machine can set neither the clock nor a sysctl.
 guest() {
@@ -40,7 +40,7 @@ export -f guest
 export top debian
 
 # Runs a line as root on machine $1, in the directory with the packages.
-on() { nsenter -at "$(< "$top/$1/pid")" env -i PATH=/usr/sbin:/usr/bin HOME=/root REDISCLI_AUTH=change-me bash -c "cd /mnt; $2"; }
+on() { nsenter -at "$(< "$top/$1/pid")" env -i PATH=/usr/sbin:/usr/bin HOME=/root PG="$PG" REDISCLI_AUTH=change-me bash -c "cd /mnt; $2"; }
 
 on_each() {
     local n
@@ -87,7 +87,7 @@ power_off() {
 }
 
 discard_machines() {
-    for n in 1 2 3 4; do
+    for n in 1 2 3 4 5; do
         [ -d "$group/$n" ] || continue
         on $n 'journalctl --no-pager -o short-precise -u "tenure-*"' || true
         power_off $n

@@ -186,7 +186,7 @@ move_server() {
     type_block 1 operations/servers 'Add a server'
     await has_servers 4
     on 4 'systemctl stop tenure-server && ip address add 10.0.0.44/24 dev eth0 &&
-        sed -i "s/10\.0\.0\.4:/10.0.0.44:/" /etc/tenure/server.toml && systemctl start tenure-server'
+        echo 10.0.0.44 > /etc/tenure/address && systemctl start tenure-server'
     fill='s/move 2/move 4/; s/10\.0\.1\.2/10.0.0.44/g' type_block 1 operations/servers "Change a server's address"
     await has_servers 4
     on 4 'systemctl stop tenure-server && cp -a /var/lib/tenure/server /srv/tenure && rm -r /var/lib/tenure/server &&

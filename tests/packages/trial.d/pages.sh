@@ -8,7 +8,7 @@ block() {
         indent && /^ *```$/ { exit }
         indent { print substr($0, indent) }
         $0 ~ "^ *```" language "$" && ++seen == wanted { indent = index($0, "`") }
-    ' "docs/$1.md" | sed -E "${fill:-}" | grep .
+    ' "docs/$1.md" | sed -E "s,(postgresql[/@])15\b,\1$PG,g; ${fill:-}" | grep .
 }
 
 # The command that begins with $2, from the running text of the page $1.

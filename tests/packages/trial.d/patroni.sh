@@ -2,14 +2,14 @@
 
 patronictl() { on 1 "patronictl -c /etc/patroni/config.yml $1"; }
 patroni_has() { patronictl list | grep "$1"; }
-postmasters() { on_each 'head -n 1 /var/lib/postgresql/15/main/postmaster.pid'; }
+postmasters() { on_each 'head -n 1 /var/lib/postgresql/$PG/main/postmaster.pid'; }
 
 # Debian's packages with their own configuration, in the synchronous mode. Patroni creates the clusters, and db-1 leads.
 patroni_deployment() {
     local n
     printf 'ETCD_%s_CLIENT_URLS=http://10.0.0.1:2379\n' LISTEN ADVERTISE | on 1 'cat >> /etc/default/etcd && systemctl start etcd'
     for n in 1 2 3; do
-        on $n 'pg_dropcluster 15 main && cd /etc/patroni && bash -e' << EOF
+        on $n 'pg_dropcluster $PG main && cd /etc/patroni && bash -e' << EOF
 echo 'etcd3: { host: "10.0.0.1:2379" }' > dcs.yml
 sed -i 's/loop_wait: 10/loop_wait: 2/; s/^#\(    synchronous_mode:\) false/\1 true/; s/^#\(      - host .*@NETWORK@\)/\1/' config.yml.in
 pg_createconfig_patroni --hostip=10.0.0.$n --network=10.0.0.0/24 --port=5432 15 main

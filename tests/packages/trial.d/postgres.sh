@@ -8,15 +8,15 @@ postgres_accounts() { query "$1" 'SELECT rolname FROM pg_roles WHERE rolsuper'; 
 postgres_waits_for() { query "$1" "SELECT count(*) FROM pg_stat_replication WHERE sync_state <> 'async'"; }
 
 postgres_deployment() {
-    local data=/var/lib/postgresql/15/main
+    local data=/var/lib/postgresql/$PG/main
     # The cluster in the Debian root would give all machines the same system identifier.
-    [ "$1" = 1 ] || is_replica "$1" || on "$1" 'pg_dropcluster 15 main && pg_createcluster 15 main'
-    on "$1" 'cat > /etc/postgresql/15/main/conf.d/deployment.conf' << EOF
+    [ "$1${is_rebuilt:-}" = 1 ] || is_replica "$1" || on "$1" 'pg_dropcluster $PG main && pg_createcluster $PG main'
+    on "$1" 'cat > /etc/postgresql/$PG/main/conf.d/deployment.conf' << EOF
 listen_addresses = '10.0.0.${host:-$1}'
 wal_log_hints = on
 EOF
-    on "$1" 'echo "max_slot_wal_keep_size = 1GB" > /etc/postgresql/15/main/conf.d/slots.conf'
-    on "$1" 'cat >> /etc/postgresql/15/main/pg_hba.conf' << EOF
+    on "$1" 'echo "max_slot_wal_keep_size = 1GB" > /etc/postgresql/$PG/main/conf.d/slots.conf'
+    on "$1" 'cat >> /etc/postgresql/$PG/main/pg_hba.conf' << EOF
 host postgres app,tenure 10.0.0.0/24 scram-sha-256
 host replication replica,tenure 10.0.0.0/24 scram-sha-256
 EOF
@@ -24,13 +24,13 @@ EOF
         pg_basebackup --host 10.0.0.1 --username replica --pgdata $data --write-recovery-conf --checkpoint fast"
     on "$1" 'systemctl daemon-reload && systemctl enable --now postgresql'
     await query "$1" 'SELECT 1'
-    [ "$1" != 1 ] || query 1 "CREATE USER app PASSWORD 'change-me'; CREATE USER replica REPLICATION PASSWORD 'change-me';
+    [ "$1${is_rebuilt:-}" != 1 ] || query 1 "CREATE USER app PASSWORD 'change-me'; CREATE USER replica REPLICATION PASSWORD 'change-me';
         CREATE TABLE numbers (number bigint PRIMARY KEY); GRANT ALL ON numbers TO app"
     ! is_replica "$1" || await postgres_follows "$1" 1
 }
 
 lack_setting() {
-    local file=/etc/postgresql/15/main/conf.d/slots.conf init code=0
+    local file=/etc/postgresql/$PG/main/conf.d/slots.conf init code=0
     init=$(block "$guide" 'Set it up' | grep 'tenure init')
     on 1 "apt install -y ./tenure_*.deb && mv $file /root && systemctl reload $unit"
     on 1 "$init" | tee "$top/refusal" || code=$?
@@ -113,7 +113,7 @@ crash_in_batch() {
     start_writer "$old"
     query "$old" "CREATE TABLE batch (n int); BEGIN; $(printf 'SAVEPOINT one; INSERT INTO batch VALUES (1); %.0s' {1..100})
         CHECKPOINT;
-        \\! kill -KILL \$(head -n 1 /var/lib/postgresql/15/main/postmaster.pid)" || true
+        \\! kill -KILL \$(head -n 1 /var/lib/postgresql/$PG/main/postmaster.pid)" || true
     await is_replaced "$old"
     await postgres_follows "$old" "$(primary)"
     await is_settled
@@ -121,12 +121,12 @@ crash_in_batch() {
     report 'a crash in a batch' "$(on "$old" 'journalctl -u tenure-agent | grep -c single-user') recovery ended, $counts" '^1 .* 0 lost'
     # Its unit was still starting. systemd would have asked for a smart shutdown, in which the server can hang.
     report 'the stop for that recovery' \
-        "$(on "$old" 'grep -c "received smart shutdown" /var/log/postgresql/postgresql-15-main.log' || true) smart shutdowns" '^0 '
+        "$(on "$old" 'grep -c "received smart shutdown" /var/log/postgresql/postgresql-$PG-main.log' || true) smart shutdowns" '^0 '
     on 1 'tenure receipts && tenure service review'
 }
 
 # A copy of all data leaves the former directory beside the new one.
-kept_data() { on "$1" 'test -e /var/lib/postgresql/15/main.tenure-old' && echo 'by a copy' || echo 'by a rewind'; }
+kept_data() { on "$1" 'test -e /var/lib/postgresql/$PG/main.tenure-old' && echo 'by a copy' || echo 'by a rewind'; }
 
 # The copy needs the helper's network, and its right to stop the unit.
 rebuild_standby() {
@@ -134,7 +134,7 @@ rebuild_standby() {
     n=$(others "$(primary)" | tail -n 1)
     start_writer "$(primary)"
     on 1 "tenure service reseed $service --from db-$(primary) --only db-$n --accept-loss"
-    await on "$n" 'test -e /var/lib/postgresql/15/main.tenure-old'
+    await on "$n" 'test -e /var/lib/postgresql/$PG/main.tenure-old'
     await postgres_follows "$n" "$(primary)"
     await is_settled
     stop_writer

@@ -2,7 +2,7 @@
 # publisher and the slot's consumer, and restores the backup at the end. Each job needs `build_site` before it.
 # shellcheck shell=bash disable=SC2154  # The trial sets those variables.
 
-site_data=/var/lib/postgresql/15/main
+site_data=/var/lib/postgresql/$PG/main
 as_postgres() { on "$1" 'cd / && runuser -u postgres -- bash -e' <<< "$2"; }
 
 # The tablespace and the WAL lie on mount points.
@@ -15,7 +15,7 @@ for disk in space wal; do
 done
 install -d -o postgres -m 700 /srv/space/main /srv/shared/repository
 printf '%s\n' '[global]' repo1-path=/srv/shared/repository start-fast=y compress-type=lz4 \
-    '[main]' pg1-path=/var/lib/postgresql/15/main > /etc/pgbackrest.conf
+    '[main]' pg1-path=/var/lib/postgresql/$PG/main > /etc/pgbackrest.conf
 END
 }
 
@@ -26,7 +26,7 @@ site_server() {
         -keyout "$top/packages/key.pem" -out "$top/packages/cert.pem"
     on "$1" "install -D -g postgres -m 640 -t $tls key.pem cert.pem ca.pem && systemctl stop $unit"
     as_postgres "$1" "mv $site_data/pg_wal /srv/wal/main && ln -s /srv/wal/main $site_data/pg_wal"
-    on "$1" 'cat > /etc/postgresql/15/main/conf.d/site.conf' << END
+    on "$1" 'cat > /etc/postgresql/$PG/main/conf.d/site.conf' << END
 ssl = on
 ssl_cert_file = '$tls/cert.pem'
 ssl_key_file = '$tls/key.pem'
@@ -36,7 +36,7 @@ archive_mode = on
 archive_command = 'pgbackrest --stanza=main archive-push %p'
 restore_command = 'pgbackrest --stanza=main archive-get %f %p'
 END
-    on "$1" "sed -i '/10.0.0.0/s/^host /hostssl /' /etc/postgresql/15/main/pg_hba.conf && systemctl start $unit"
+    on "$1" "sed -i '/10.0.0.0/s/^host /hostssl /' /etc/postgresql/$PG/main/pg_hba.conf && systemctl start $unit"
 }
 
 publish() { query 4 'INSERT INTO orders SELECT FROM generate_series(1, 100)'; }
@@ -108,7 +108,7 @@ crash_site() {
 lower_limit() {
     local n
     start_writer "$(primary)"
-    on_each 'echo "max_connections = 80" >> /etc/postgresql/15/main/conf.d/site.conf'
+    on_each 'echo "max_connections = 80" >> /etc/postgresql/$PG/main/conf.d/site.conf'
     on 1 "tenure service restart $service"
     report 'max_connections' "$(for n in 1 2 3; do query $n 'SHOW max_connections'; done | paste -sd ' ')" '^80 80 80$'
     report_site 'a restart for a lower limit'

@@ -72,7 +72,7 @@ pub(super) fn copied(why: &str) -> String {
 }
 
 pub(super) fn covered(coverage: Coverage, method: &RejoinMethod) -> Comparison {
-    const NO_EXTRA: &str = "it has no extra writes";
+    const NO_EXTRA: &str = "the primary's history covers its position";
     let (rejoin, remark) = match coverage {
         Coverage::Position { lacks_writes: true } => (Rejoin::Behind, NO_EXTRA),
         Coverage::Position { .. } => (Rejoin::Identical, NO_EXTRA),

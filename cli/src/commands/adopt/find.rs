@@ -76,7 +76,7 @@ pub(super) fn stores(
 }
 
 /// The process that takes the connections to an address.
-pub(super) fn process_at(address: SocketAddr) -> Option<pid::Listening> {
+pub(in crate::commands) fn process_at(address: SocketAddr) -> Option<pid::Listening> {
     let covers = |own: &SocketAddr| {
         own.port() == address.port() && (own.ip() == address.ip() || own.ip().is_unspecified())
     };

@@ -8,12 +8,14 @@ use super::{AdoptArgs, Setup, Store, find};
 use crate::{agent, agent_file::AgentFile, commands::check::Checked, exit::CommandError};
 use std::net::SocketAddr;
 use tenure_agent::driver::{InspectionFinding, PowerCutLoss};
-use tenure_client::ops::{DataLoss, Ops, values};
+use tenure_client::ops::{DataLoss, Ops, WhichNodes, values};
 use tenure_core::health::adoption::{AdoptionProgress, AdoptionStep};
-use tenure_core::health::{Problem, Severity};
-use tenure_core::records::{Mode, Policy, PrimaryPolicy};
+use tenure_core::health::{Problem, Severity, way_in};
+use tenure_core::records::{Health, Mode, Policy, PrimaryPolicy};
 use tenure_core::state::{Command, RecordKind, State};
 use tenure_core::values::{NodeName, ServiceName, grammar};
+
+const REGISTERS_WITHIN: std::time::Duration = std::time::Duration::from_secs(20);
 
 pub(super) async fn hand_over(
     mut stores: Vec<Store>,
@@ -24,21 +26,23 @@ pub(super) async fn hand_over(
         return Ok(());
     }
     let (config, context) = (super::config(setup)?, setup.context);
+    // The other machines would take a running agent for the sign that all is adopted here.
+    if setup.awaited_nodes > 0 && !setup.report.is_complete() && config.joined_as().is_none() {
+        return Ok(());
+    }
     let may_be_admin = setup.home.server().exists() || context.global.credentials.is_some();
     let ops = if may_be_admin {
         Some(context.ops().await?)
     } else {
         None
     };
+    let mut policies = Vec::new();
     for store in &mut stores {
         let policy = policy(store).await;
-        match &ops {
-            Some(ops) => register(ops, &store.service, &policy, config.node(), setup).await?,
-            None => setup
-                .report
-                .next
-                .extend(commands_for_admin(store, &policy, config.node())),
+        if let Some(ops) = &ops {
+            register(ops, &store.service, &policy, config.node(), setup).await?;
         }
+        policies.push(policy);
     }
     setup.home.hand_over()?;
     let is_running = agent::Request::Reload
@@ -48,22 +52,62 @@ pub(super) async fn hand_over(
     if !is_running || setup.units.is_some() {
         setup.start("agent")?;
     }
-    for store in &stores {
-        let mut state = State::default();
-        if let Some(ops) = &ops {
-            if is_running || setup.units.is_some() {
-                start(ops, store, args, config.node(), setup).await?;
-            } else {
-                setup.report.next.push(format!(
-                    "Once all agents run, run `tenure adopt` again to start {}.",
-                    store.service
-                ));
+    let runs = is_running || setup.units.is_some();
+    for (store, policy) in stores.iter().zip(policies) {
+        let (service, mut state) = (&store.service, State::default());
+        let mut is_first_word = false;
+        match &ops {
+            Some(ops) if runs => {
+                is_first_word = start(ops, store, args, config.node(), setup).await?;
+                state = ops.service_state(service).await?;
             }
-            state = ops.service_state(&store.service).await?;
+            Some(_) => setup.report.next.push(format!(
+                "Once all agents run, run `tenure adopt` again to start {service}."
+            )),
+            None if runs && is_registered(service, config.node(), setup).await => {}
+            None => setup
+                .report
+                .next
+                .extend(commands_for_admin(store, &policy, config.node())),
         }
-        tell_applications(store, &state, setup)?;
+        let file = AgentFile::read(&setup.home.agent())?;
+        let addresses = proxies(store, &file, &state);
+        if is_first_word && setup.report.has_changed() {
+            setup
+                .report
+                .next
+                .extend(introduction(store, &state, &addresses));
+        }
+        if setup.report.has_changed() {
+            let listen = file.proxy(service).and_then(|listen| listen.parse().ok());
+            let elsewhere = listen.and_then(|listen| addresses_without_proxy(store, listen));
+            setup.report.next.extend(elsewhere);
+        }
+        setup.report.connect_to.extend(addresses);
     }
     Ok(())
+}
+
+/// Whether the agent has registered its instance, which shows that the service exists and that the
+/// node may run it.
+async fn is_registered(service: &ServiceName, node: &NodeName, setup: &Setup<'_>) -> bool {
+    let look = async || {
+        let ops = setup.context.ops().await.ok()?;
+        let state = ops.service_state(service).await.ok()?;
+        let own = state.find_node(&node.into())?;
+        state.instance(service, own.id).map(drop)
+    };
+    let waiting = async {
+        while look().await.is_none() {
+            tokio::time::sleep(REGISTERS_WITHIN / 50).await;
+        }
+    };
+    // In a new cluster, a server may be adding the service just now.
+    let within = match setup.awaited_nodes {
+        0 => REGISTERS_WITHIN / 10,
+        _ => REGISTERS_WITHIN,
+    };
+    tokio::time::timeout(within, waiting).await.is_ok()
 }
 
 /// The policy that fits the replication as it is, as the arguments of `tenure service add`.
@@ -221,33 +265,20 @@ async fn register(
     Ok(())
 }
 
+/// Starts the service if that is due. Returns whether this run has completed the adoption.
 async fn start(
     ops: &Ops,
     store: &Store,
     args: &AdoptArgs,
     node: &NodeName,
     setup: &mut Setup<'_>,
-) -> Result<(), CommandError> {
+) -> Result<bool, CommandError> {
     let service = &store.service;
-    loop {
-        let state = ops.service_state(service).await?;
-        if state
-            .assignment(service)
-            .is_some_and(|assignment| assignment.primary.is_some())
-        {
-            return Ok(());
-        }
-        let own = state
-            .find_node(&node.into())
-            .and_then(|node| state.instance(service, node.id));
-        if own.is_some_and(|instance| instance.report.facts.version.is_some()) {
-            break;
-        }
-        if !setup.context.looks_again().await {
-            return Err(CommandError::local(format!(
-                "the agent has not reported {service} yet. `tenure status` says why"
-            )));
-        }
+    if !await_own_report(ops, service, node, setup).await? {
+        return Ok(false);
+    }
+    if !await_nodes(ops, service, setup).await? {
+        return Ok(false);
     }
     let Some(AdoptionProgress {
         adopted,
@@ -255,8 +286,9 @@ async fn start(
         next,
     }) = adoption(ops, service).await?
     else {
-        return Ok(());
+        return Ok(false);
     };
+    let mut is_complete = !matches!(next, AdoptionStep::AdoptMore | AdoptionStep::Await(_));
     let primary = match next {
         _ if store.found.rival.is_some() => Err(store.found.rival.unwrap_or_default().to_owned()),
         AdoptionStep::StartOn(primary) if args.options.no_start => Err(format!(
@@ -278,10 +310,11 @@ async fn start(
     match primary {
         Ok(primary) => {
             let started = ops.start(service, &primary, DataLoss::Refuse, drop).await?;
-            setup.report.changed(format!(
-                "Started {service}, whose primary is {}.",
-                started.primary
-            ));
+            is_complete = started.changed;
+            if started.changed {
+                let what = format!("Started {service}, whose primary is {}.", started.primary);
+                setup.report.changed(what);
+            }
             let pending = started
                 .pending
                 .iter()
@@ -292,42 +325,107 @@ async fn start(
             "Tenure does not manage {service} yet, because {why}."
         )),
     }
-    Ok(())
+    Ok(is_complete)
 }
 
-fn tell_applications(
-    store: &Store,
-    state: &State,
-    setup: &mut Setup<'_>,
-) -> Result<(), CommandError> {
-    let (service, file) = (&store.service, AgentFile::read(&setup.home.agent())?);
-    let next = &mut setup.report.next;
-    let policy = state.services().get(service).map(|service| service.policy);
-    if let Some(Policy::Primary(policy)) = policy {
-        next.push(meaning(service, &policy));
+/// Waits until this node's agent reports its instance. Returns false if the service has a primary.
+async fn await_own_report(
+    ops: &Ops,
+    service: &ServiceName,
+    node: &NodeName,
+    setup: &Setup<'_>,
+) -> Result<bool, CommandError> {
+    loop {
+        let state = ops.service_state(service).await?;
+        if state
+            .assignment(service)
+            .is_some_and(|assignment| assignment.primary.is_some())
+        {
+            return Ok(false);
+        }
+        let own = state
+            .find_node(&node.into())
+            .and_then(|node| state.instance(service, node.id));
+        if own.is_some_and(|instance| instance.report.facts.version.is_some()) {
+            return Ok(true);
+        }
+        if !setup.context.looks_again().await {
+            return Err(CommandError::local(format!(
+                "the agent has not reported {service} yet. `tenure status` says why"
+            )));
+        }
     }
-    next.extend(cost_of_power_cut(store));
+}
+
+/// Waits for the agents of all listed machines. Returns false, and reports it, if some are missing.
+async fn await_nodes(
+    ops: &Ops,
+    service: &ServiceName,
+    setup: &mut Setup<'_>,
+) -> Result<bool, CommandError> {
+    let awaited = setup.awaited_nodes;
+    if awaited == 0 || !setup.are_all_invited {
+        return Ok(awaited == 0);
+    }
+    loop {
+        let nodes = ops.nodes(WhichNodes::Present).await?;
+        let heard = nodes.iter().filter(|node| node.silent_ms.is_some()).count();
+        if heard >= awaited {
+            return Ok(true);
+        }
+        if !setup.context.looks_again().await {
+            let what = format!(
+                "it was not started, because only {heard} of the {awaited} machines have an agent that runs. See what \
+                 `tenure up` says on the others, and run it here again"
+            );
+            let check = Checked::new(Severity::Critical, service, what);
+            setup.report.checks.push(check);
+            return Ok(false);
+        }
+    }
+}
+
+/// The addresses of this machine's proxy, and of those on the other machines that are heard.
+fn proxies(store: &Store, file: &AgentFile, state: &State) -> Vec<String> {
+    let service = &store.service;
     let Some(listen) = file.proxy(service) else {
-        let duty = store.database.machine.without_proxy;
-        let wait = duty.map_or_else(String::new, |duty| format!(", and {duty}"));
-        next.push(format!(
-            "Applications must follow the primary of {service}{wait}. See docs/guides/clients.md."
-        ));
-        return Ok(());
+        return Vec::new();
     };
-    let listen_at = listen.parse::<SocketAddr>().ok();
-    let at_node = listen_at.filter(|at| at.ip().is_unspecified());
-    let at_node = at_node.map(|at| SocketAddr::new(store.address.ip(), at.port()).to_string());
+    let at_all = listen
+        .parse()
+        .ok()
+        .filter(|at: &SocketAddr| at.ip().is_unspecified());
+    let at_node = at_all.map(|at| SocketAddr::new(store.address.ip(), at.port()).to_string());
     let own = file
         .published(service)
         .or(at_node.as_deref())
         .unwrap_or(listen);
-    let published = state
-        .instances(service)
-        .filter_map(|instance| Some(instance.report.facts.published.as_ref()?.as_str()));
-    let all = Vec::from_iter(std::collections::BTreeSet::from_iter(
-        published.chain([own]),
-    ));
+    let is_heard = |node| {
+        let instance = state.instance(service, node);
+        instance.is_none_or(|instance| instance.report.health != Health::Unknown)
+    };
+    let others = way_in::recorded(state, service);
+    let others = others.filter(|way| !way.is_local() && is_heard(way.node));
+    let all = others.map(|way| way.address).chain([own.to_owned()]);
+    Vec::from_iter(std::collections::BTreeSet::from_iter(all))
+}
+
+/// What the operator of a new service must know. One machine says it, once.
+fn introduction(store: &Store, state: &State, proxies: &[String]) -> Vec<String> {
+    let (service, mut said) = (&store.service, Vec::new());
+    let policy = state.services().get(service).map(|service| service.policy);
+    if let Some(Policy::Primary(policy)) = policy {
+        said.push(meaning(service, &policy));
+    }
+    said.extend(cost_of_power_cut(store));
+    if proxies.is_empty() {
+        let duty = store.database.machine.without_proxy;
+        let wait = duty.map_or_else(String::new, |duty| format!(", and {duty}"));
+        said.push(format!(
+            "Applications must follow the primary of {service}{wait}. See docs/guides/clients.md."
+        ));
+        return said;
+    }
     let is_started = state
         .assignment(service)
         .is_some_and(|assignment| assignment.primary.is_some());
@@ -336,7 +434,7 @@ fn tell_applications(
     } else {
         "Once the service has started, connect"
     };
-    next.push(if store.database.has_durable_proxy {
+    said.push(if store.database.has_durable_proxy {
         format!(
             "A failover can lose writes that go straight to port {}. {connect} your applications to the durable proxy on any node{}:",
             store.address.port(),
@@ -348,19 +446,14 @@ fn tell_applications(
              logins from the nodes, because the database sees the proxy's address:"
         )
     });
-    next.push(format!("  {}", all.join("  ")));
+    said.push(format!("  {}", proxies.join("  ")));
     if store.needs_durable_proxy() && !store.database.has_durable_proxy {
-        next.push(format!(
+        said.push(format!(
             "A failover can lose a commit that goes straight to port {}, if any client cancels a statement just then.",
             store.address.port()
         ));
     }
-    next.extend(listen_at.and_then(|listen| addresses_without_proxy(store, listen)));
-    setup
-        .report
-        .connect_to
-        .extend(all.into_iter().map(str::to_owned));
-    Ok(())
+    said
 }
 
 /// An application that changed only its port would not find the proxy there. The proxy does not
@@ -370,8 +463,9 @@ fn addresses_without_proxy(store: &Store, proxy: SocketAddr) -> Option<String> {
     others.remove(&proxy.ip());
     (!proxy.ip().is_unspecified() && !others.is_empty()).then(|| {
         format!(
-            "The database also answers at {}, and the proxy does not. If applications connect there, run `tenure adopt \
+            "{} also answers at {}, and its proxy does not. If applications connect there, run `tenure adopt \
              --port {} --proxy 0.0.0.0:{}`.",
+            store.service,
             grammar::listed(&Vec::from_iter(others)),
             store.address.port(),
             proxy.port()

@@ -36,35 +36,23 @@ pub(super) async fn all(
     agent: Option<&tenure_agent::AgentConfig>,
     found: &mut Vec<Checked>,
 ) -> State {
-    // The name of each port, by its address.
-    let mut ports = BTreeMap::<String, String>::new();
-    let listed = server.iter().flat_map(|config| config.servers());
-    ports.extend(
-        listed
-            .clone()
-            .map(|server| (server.api.clone(), "server".to_owned())),
-    );
-    ports.extend(
-        agent
-            .iter()
-            .flat_map(|config| config.servers())
-            .map(|endpoint| (endpoint.to_string(), "server".to_owned())),
-    );
     let reach = Reach::known(&context.global);
-    if reach.credentials.is_some() || !context.global.server.is_empty() {
-        ports.extend(
-            reach
-                .servers
-                .iter()
-                .map(|address| (address.clone(), "server".to_owned())),
-        );
-    }
+    let listed = Vec::from_iter(server.iter().flat_map(|config| config.servers()));
+    let of_agent = agent.iter().flat_map(|config| config.servers());
+    let is_named = reach.credentials.is_some() || !context.global.server.is_empty();
+    let apis = listed
+        .iter()
+        .map(|server| server.api.clone())
+        .chain(of_agent.map(ToString::to_string))
+        .chain(reach.servers.iter().filter(|_| is_named).cloned());
+    // The name of each port, by its address.
+    let mut ports = BTreeMap::from_iter(apis.map(|api| (api, "server".to_owned())));
     let options = context
         .options(&reach)
         .unwrap_or_default()
         .with_deadline(ANSWER_WITHIN);
     let mut state = State::default();
-    let mut rafts = Vec::from_iter(listed.map(|server| (server.raft.clone(), server.id)));
+    let mut rafts = Vec::from_iter(listed.iter().map(|server| (server.raft.clone(), server.id)));
     let client = Client::new(ports.keys().cloned(), options);
     let unchecked = |why: &dyn std::fmt::Display| {
         Checked::new(Unknown, "other machines", format!("not checked ({why})"))
@@ -72,6 +60,17 @@ pub(super) async fn all(
     found.extend(client.as_ref().err().map(|why| unchecked(why)));
     if let Ok(client) = client {
         let first = join_all(ports.keys().map(|api| ask(&client, api))).await;
+        // The files name the servers of the day on which they were written. One that does not
+        // answer counts only if the cluster still has it.
+        if first
+            .iter()
+            .flatten()
+            .any(|answer| !answer.status.servers.is_empty())
+        {
+            let mut answers = first.iter();
+            ports.retain(|_, _| answers.next().is_some_and(Result::is_ok));
+            rafts.clear();
+        }
         for known in first
             .iter()
             .flatten()

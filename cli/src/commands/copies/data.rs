@@ -227,7 +227,7 @@ async fn remove(
     let way_back = gateway
         .kind()
         .map(|_| "; `tenure copies restore` brings it back from the trash");
-    context.say(&format!(
+    context.changed(&format!(
         "{item} was removed{}",
         way_back.unwrap_or_default()
     ))

@@ -141,7 +141,7 @@ pub(super) async fn run(command: UndoCommand, context: &Context) -> Result<Exit,
                 .prune(&repository)
                 .await?
                 .item;
-            context.say(&format!("{name} was pruned. To delete its replaced copies too, run `tenure copies trash {name} --empty`"))
+            context.changed(&format!("{name} was pruned. To delete its replaced copies too, run `tenure copies trash {name} --empty`"))
         }
         UndoCommand::Trash { item, of, empty } => {
             let gateway = open(of.service, context).await?;
@@ -276,5 +276,5 @@ async fn empty_trash(
             format!("the trash has no copy of {item}")
         });
     gateway.empty_trash(item).await?;
-    context.say(&done)
+    context.changed(&done)
 }

@@ -83,7 +83,9 @@ pub(super) async fn run(
         outcome.invitations =
             invitations::create(ops, &state, now.needs.era, &now.needs.gone).await?;
     }
-    context.out.show(&outcome, || outcome.text(context))?;
+    let mut shape = serde_json::json!(outcome);
+    shape["changed"] = (!outcome.done.is_empty()).into();
+    context.out.show(&shape, || outcome.text(context))?;
     Ok(Exit::ok_if(outcome.open.is_empty()))
 }
 

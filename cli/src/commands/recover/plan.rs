@@ -182,6 +182,9 @@ fn valid(state: &State) -> Vec<String> {
         Principal::Server(_) => false,
         // That of a node's proxies goes with the node's.
         Principal::User(_) if identity.sponsor.is_some() => false,
+        Principal::Node(id) if state.nodes().get(id).is_some_and(|node| !node.is_present()) => {
+            false
+        }
         Principal::Node(_) | Principal::User(_) => !identity.revoked,
     });
     valid

@@ -756,7 +756,7 @@ fn of_access(f: &mut Formatter<'_>, who: &Subject, problem: &AccessProblem) -> f
         ),
         AccessProblem::ClockApart(by) => write!(
             f,
-            "The clock of {who} differs from the leader's by {by}, so join tokens and credentials may expire at the \
+            "The clock of {who} differs from another server's by {by}, so join tokens and credentials may expire at the \
                  wrong time. Check NTP \
              on the servers."
         ),

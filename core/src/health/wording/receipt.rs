@@ -296,7 +296,7 @@ impl Display for FenceProof {
                     "Its lease expired after {silent} without a sign of life."
                 )
             }
-            Self::Operator => write!(f, "An operator stated that it is off (--fenced)."),
+            Self::Operator => write!(f, "An operator stated that it is off."),
         }
     }
 }

@@ -174,9 +174,12 @@ impl fmt::Display for Detail {
                 counted(acks, "acknowledgement")
             ),
 
-            Self::Lifecycle(now) => write!(f, "it is {now}"),
+            Self::Lifecycle(now) => write!(f, "its lifecycle is {now}"),
             Self::Transition { from, to } => {
-                write!(f, "it is {from}, and this command cannot make it {to}")
+                write!(
+                    f,
+                    "this command cannot change its lifecycle from {from} to {to}"
+                )
             }
             Self::PatchLockOf(node) => {
                 write!(f, "{node} is being patched, and only one node may be")

@@ -50,6 +50,9 @@ impl Service {
         let inviter = reader
             .read(|state| inviter(state, &invite, &key))
             .map_err(refuse)?;
+        if let Some(name) = name.as_ref().filter(|_| request.unless_heard) {
+            self.refuse_if_heard(name)?;
+        }
         let actor = Note::truncated(&format!("join token {invite} of {inviter}, from {from}"));
         let mut what = AccessCommand::Redeem {
             invite,
@@ -76,6 +79,23 @@ impl Service {
         let identity = identity.ok_or_else(|| refuse(Denied::JoinTokenUsed))?;
         let hosts = self.hosts_for(&identity.principal, from).await;
         self.issue(&signer, &identity.principal, &public, since, &hosts, &[])
+    }
+
+    /// The node's machine may have come back since its successor was invited.
+    fn refuse_if_heard(&self, name: &NodeName) -> Result<(), Status> {
+        let is_heard = self.consensus.reader().read(|state| {
+            let mut census = self.hub.census.lock();
+            census.expire(clock::now(), state);
+            let node = state.find_node(&name.into());
+            node.is_some_and(|node| census.has_heard(node.id))
+        });
+        if is_heard {
+            return Err(refusal::invalid(format!(
+                "an agent of {name} has just sent a heartbeat, so this machine cannot succeed it. Check the name with \
+                 `tenure status`, or shut the other machine down first"
+            )));
+        }
+        Ok(())
     }
 
     pub(super) async fn add_ephemeral_node(

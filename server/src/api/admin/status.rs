@@ -338,8 +338,13 @@ impl HealthRounds {
         }));
         findings.extend(self.differing_timers(logs));
         let servers = self.consensus.group().servers.into_iter();
+        // The agents cannot have a session yet with a server that has only just started.
+        let settled = || {
+            logs.iter()
+                .filter(|log| Millis(log.uptime_ms) >= RECONNECTED_WITHIN)
+        };
         let answering =
-            servers.filter(|server| logs.iter().any(|log| log.server == server.peer.id.0));
+            servers.filter(|server| settled().any(|log| log.server == server.peer.id.0));
         let answering = Vec::from_iter(answering.map(|server| server.peer.api));
         // This question comes last, because it fails if the server has stopped leading meanwhile.
         let of_nodes = self.control.query(move |controller, now, wall, state| {

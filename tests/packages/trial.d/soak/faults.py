@@ -7,7 +7,7 @@ import time
 
 from machines import SPARED, Violation, call, get, log, on, tenure, wait_for
 
-UNITS = {"redis-server": "redis-server", "mysql-server": "mariadb", "postgres-server": "postgresql@15-main", "cron": "tenure-run"}
+UNITS = {"redis-server": "redis-server", "mysql-server": "mariadb", "postgres-server": "postgresql@$PG-main", "cron": "tenure-run"}
 # The default `agent_grace`, and the time for a failover.
 REPLACED_WITHIN_S = 20
 # Longer than a lease, and shorter than the time after which systemd kills an agent that hangs.
