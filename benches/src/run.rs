@@ -53,7 +53,7 @@ pub fn version_of(program: &Path) -> Result<String, Error> {
                 .chars()
                 .all(|character| character == '.' || character.is_ascii_digit())
     };
-    let version = printed.split([' ', '=', '-', '\n']).find(is_version);
+    let version = printed.split([' ', '=', '-', 'v', '\n']).find(is_version);
     let name = program.file_name().unwrap_or_default().display();
     Ok(format!(
         "{name} {}",

@@ -26,6 +26,7 @@ mod raft;
 mod recovery;
 mod session;
 mod spans;
+pub mod waiting_room;
 
 pub use access::new_ca;
 pub use api::http::{HttpCaller, Web};

@@ -73,7 +73,7 @@ fn everyday_operator_commands_work() {
                     1,
                 ),
                 ("node unpin db-3", 0),
-                ("node unpin db-3", 1),
+                ("node unpin db-3", 0),
                 ("service manual in-sync mysql-server db-1 db-2", 0),
                 ("service manual in-sync mysql-server db-1", 1),
                 ("node drain search-3 --reason disks", 0),

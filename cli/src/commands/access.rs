@@ -30,7 +30,7 @@ pub struct InviteArgs {
 
 #[derive(Debug, Subcommand)]
 enum Invitee {
-    /// Create the join token that `tenure up` needs on a new or a rebuilt machine
+    /// Create the join token that `tenure cluster up` needs on a new or a rebuilt machine
     #[command(after_help = "\
 If the cluster has a node of this name, the new machine succeeds it, and its server is removed. The command refuses
 that while Tenure still hears the old machine.

@@ -20,6 +20,8 @@ use tenure_core::values::grammar::counted;
 /// The commands of `cluster`.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
+    /// Bring this machine into its cluster, with the same command on every machine
+    Up(Box<super::up::UpArgs>),
     /// Show the cluster's settings, such as intervals, timeouts and limits
     #[command(after_help = "Example:\n  tenure cluster show")]
     Show,
@@ -98,6 +100,7 @@ pub struct TopologyArgs {
 
 pub(super) async fn run(command: ClusterCommand, context: &Context) -> Result<Exit, CommandError> {
     match command {
+        ClusterCommand::Up(args) => super::handed_over(super::up::run(&args, context).await),
         ClusterCommand::Show => {
             let shown = context.ops().await?.cluster().await?;
             let rows = [described(&shown.automation), described(&shown.settings)].concat();

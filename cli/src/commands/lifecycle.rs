@@ -131,7 +131,7 @@ impl<'a> Changing<'a> {
         })
     }
 
-    /// Sets the lifecycle, unless the node has it. A rejected drain names the items that prevent it.
+    /// Sets the lifecycle, unless the node has it. A rejected drain names the items in its way.
     async fn set(&mut self, to: Lifecycle, accept_loss: bool) -> Result<Done, CommandError> {
         let revision = self.node.modified;
         if self.node.lifecycle == to && self.args.expected.or(revision) == revision {

@@ -139,7 +139,7 @@ enum Command {
     /// Store files and Git repositories with copies on several nodes
     #[command(subcommand)]
     Copies(copies::CopiesSubcommand),
-    /// Manage cluster settings, topology files and upgrades
+    /// Bring machines up, and manage cluster settings, topology files and upgrades
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Manage Tenure's own servers and their Raft log
@@ -158,8 +158,6 @@ enum Command {
     /// Run one process of the `dev` cluster; `dev` starts this
     #[command(subcommand, hide = true)]
     DevPart(dev::DevPart),
-    /// Bring this machine into its cluster, with the same command on every machine
-    Up(up::UpArgs),
     /// Make this machine the first server of a new, secure cluster
     Init(join::InitArgs),
     /// Create a join token for a server, node or user
@@ -259,7 +257,6 @@ pub async fn run(cli: Cli, context: &Context) -> Result<Exit, CommandError> {
         Command::Recover(args) => handed_over(recover::run(args, context).await),
         Command::Dev(args) => dev::run(args, context).await,
         Command::DevPart(part) => dev::part(part).await,
-        Command::Up(args) => handed_over(up::run(&args, context).await),
         Command::Init(args) => handed_over(join::init(&args, context).await),
         Command::Invite(args) => access::invite(args, context).await,
         Command::Join(args) => handed_over(join::join(args, context).await),

@@ -93,7 +93,7 @@ pub(super) async fn invite(
         token = Invitation::parse(&token)?.text_for_successor_of(node.clone());
     }
     said.push(format!(
-        "On the new machine, run `tenure join TOKEN{flags}` with this join token, or give it to `tenure up`. The token is valid for {}; keep it secret.",
+        "On the new machine, run `tenure join TOKEN{flags}` with this join token, or give it to `tenure cluster up`. The token is valid for {}; keep it secret.",
         tenure_core::values::Period(options.valid.into())
     ));
     if !context.out.json {

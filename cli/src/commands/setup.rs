@@ -1,5 +1,5 @@
-//! What `up`, `init`, `join` and `adopt` have done. Each of them can be repeated, and then says that
-//! nothing changed.
+//! What `up`, `init`, `join` and `adopt` have done. Each of them can be repeated, and then
+//! says that nothing changed.
 
 use super::{Context, check::Checked};
 use crate::home::Home;

@@ -1,10 +1,9 @@
-//! `up`: the one command that brings any machine into its cluster.
+//! `cluster up`: the one command that brings any machine into its cluster.
 
 mod founding;
 mod machines;
 mod moving;
 mod returning;
-mod room;
 
 use super::Context;
 use super::join::{API_PORT, FurtherArgs, JoinArgs, MachineArgs};
@@ -34,7 +33,7 @@ The exit code is 0 if the machine is in the cluster. With --json, `changed` says
 has changed anything, and the field `error` is `denied` if the machine needs a join token.
 
 Example:
-  tenure up prod-1 --machines 10.0.0.1,10.0.0.2,10.0.0.3 --secret-file secret --adopt")]
+  tenure cluster up prod-1 --machines 10.0.0.1,10.0.0.2,10.0.0.3 --secret-file secret --adopt")]
 pub struct UpArgs {
     /// Name of the cluster
     cluster: NodeName,

@@ -29,7 +29,7 @@ pub enum JoinDetails {
     Invited,
     /// The name of a node.
     Node(NodeName),
-    /// The name of a node. The cluster refuses the join while it hears another machine of that name.
+    /// The name of a node. The cluster refuses the join while it hears an agent of that name.
     UnlessHeard(NodeName),
     /// The name of a node, and the id that it had before its cluster was restored.
     Returning(NodeName, NodeId),

@@ -1,4 +1,4 @@
-//! `tenure up`: the same command on every machine.
+//! `tenure cluster up`: the same command on every machine.
 
 use futures::future::join_all;
 use std::fs;
@@ -23,7 +23,7 @@ impl Site {
 
     async fn up(&self, at: usize, machine: &Machine, more: &str) -> Result<String, String> {
         let line = format!(
-            "--json up prod-1 --machines {} --address {} --port {} --name db-{at} --secret-file {} {more}",
+            "--json cluster up prod-1 --machines {} --address {} --port {} --name db-{at} --secret-file {} {more}",
             self.hosts.join(","),
             self.hosts[at],
             self.port,

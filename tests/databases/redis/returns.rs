@@ -99,7 +99,10 @@ async fn an_old_primary_is_identical_after_a_switchover_or_ahead_when_it_was_cut
     let epoch = moved.expect("moved").epoch;
     let said = deployment.returned(epoch).await;
     assert_eq!(said.rejoin, Rejoin::Identical, "{said}");
-    assert_eq!(said.tail.as_str(), "it has no extra writes");
+    assert_eq!(
+        said.tail.as_str(),
+        "the primary's history covers its position"
+    );
     assert_eq!(deployment.saved(first), Vec::<PathBuf>::new());
     deployment.in_sync(&[first, second]).await;
 

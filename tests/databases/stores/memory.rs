@@ -396,7 +396,7 @@ fn obey(store: &mut Running, step: &MemoryStep, source: Option<Vec<(String, u64)
             store.follows = Some(address(primary));
             store.rejoin = source.map(|source| {
                 let (outcome, note) = if source.starts_with(&store.data) {
-                    (Rejoin::Behind, "it has no extra writes")
+                    (Rejoin::Behind, "the primary's history covers its position")
                 } else {
                     (Rejoin::Diverged, "its extra writes are dropped")
                 };

@@ -80,7 +80,10 @@ pub async fn a_switchover_under_load_fails_no_write<S: Kind>(mut deployment: Dep
         let said = deployment.rejoined(&receipt).await;
         let timeline = deployment.receipt(receipt.epoch).await.account.timeline;
         assert!(timeline.contains_key(&Phase::Confirmed), "{timeline:?}");
-        assert_eq!(said.tail.as_str(), "it has no extra writes");
+        assert_eq!(
+            said.tail.as_str(),
+            "the primary's history covers its position"
+        );
         assert!(S::AFTER_SWITCHOVER.contains(&said.rejoin), "{said}");
     }
     assert!(S::CLOSES_AT_SWITCHOVER || load.unknown_since(begun) == 0);

@@ -133,7 +133,7 @@ async fn identical_and_behind_resume_where_they_were() {
         let (rejoin, note) = pair.follows().await;
         assert_eq!(
             (rejoin, note.as_str()),
-            (expected, "it has no extra writes")
+            (expected, "the primary's history covers its position")
         );
         see_linked(&mut pair.driver).await;
         assert!(
@@ -407,7 +407,7 @@ async fn a_restarted_primary_is_compared_by_its_saved_position() {
     let (rejoin, note) = pair.follows().await;
     assert_eq!(
         (rejoin, note.as_str()),
-        (Rejoin::Behind, "it has no extra writes")
+        (Rejoin::Behind, "the primary's history covers its position")
     );
     see_linked(&mut pair.driver).await;
 }

@@ -6,7 +6,7 @@
 
 use super::{AdoptArgs, Setup, Store, find};
 use crate::{agent, agent_file::AgentFile, commands::check::Checked, exit::CommandError};
-use std::net::SocketAddr;
+use std::{net::SocketAddr, time::Duration};
 use tenure_agent::driver::{InspectionFinding, PowerCutLoss};
 use tenure_client::ops::{DataLoss, Ops, WhichNodes, values};
 use tenure_core::health::adoption::{AdoptionProgress, AdoptionStep};
@@ -14,8 +14,11 @@ use tenure_core::health::{Problem, Severity, way_in};
 use tenure_core::records::{Health, Mode, Policy, PrimaryPolicy};
 use tenure_core::state::{Command, RecordKind, State};
 use tenure_core::values::{NodeName, ServiceName, grammar};
+use tokio::time::Instant;
 
-const REGISTERS_WITHIN: std::time::Duration = std::time::Duration::from_secs(20);
+const REGISTERS_WITHIN: Duration = Duration::from_secs(20);
+/// An agent is heard a moment before it has registered all its instances.
+const SETTLES_WITHIN: Duration = Duration::from_secs(2);
 
 pub(super) async fn hand_over(
     mut stores: Vec<Store>,
@@ -367,16 +370,24 @@ async fn await_nodes(
     if awaited == 0 || !setup.are_all_invited {
         return Ok(awaited == 0);
     }
+    let mut complete_since = None;
     loop {
         let nodes = ops.nodes(WhichNodes::Present).await?;
         let heard = nodes.iter().filter(|node| node.silent_ms.is_some()).count();
-        if heard >= awaited {
+        let state = ops.service_state(service).await?;
+        let unread = state.instances(service).filter(|instance| {
+            instance.report.facts.version.is_none() || instance.report.health == Health::Unknown
+        });
+        let heard = heard.saturating_sub(unread.count());
+        if heard < awaited {
+            complete_since = None;
+        } else if complete_since.get_or_insert_with(Instant::now).elapsed() >= SETTLES_WITHIN {
             return Ok(true);
         }
         if !setup.context.looks_again().await {
             let what = format!(
-                "it was not started, because only {heard} of the {awaited} machines have an agent that runs. See what \
-                 `tenure up` says on the others, and run it here again"
+                "it was not started, because only {heard} of the {awaited} machines have an agent that reports. See what \
+                 `tenure cluster up` says on the others, and run it here again"
             );
             let check = Checked::new(Severity::Critical, service, what);
             setup.report.checks.push(check);

@@ -4,7 +4,6 @@
 //! that, the first of the list founds the cluster, and hands each other one a join token.
 
 use super::Up;
-use super::room::{self, Applicant, Reply, Room};
 use crate::commands::{adopt, check::Checked};
 use crate::{exit::CommandError, output::remark};
 use futures::{StreamExt as _, stream};
@@ -13,7 +12,7 @@ use tenure_client::{access::TokenOptions, ops::OpsErrorKind};
 use tenure_core::access::AccessRole;
 use tenure_core::health::Severity;
 use tenure_core::values::{Period, grammar::listed};
-use tenure_identity::FoundingKey;
+use tenure_server::waiting_room::{self as room, Applicant, FoundingKey, Reply, Room};
 use tokio::time::{Instant, sleep, timeout_at};
 
 const SECRET_CHARACTERS_MIN: usize = 16;
@@ -40,7 +39,13 @@ impl Up<'_> {
             has_heard_all: false,
         };
         let listen = address.listen(self.args.port);
-        let room = Room::open(listen, key.clone(), self.machines.own, applicant).await?;
+        let room = Room::open(listen, key.clone(), self.machines.own, applicant).await;
+        let room = room.map_err(|why| {
+            CommandError::local(format!(
+                "this machine cannot listen at {listen}: {why}. Check that this command does not run here already, or give \
+                 a free port with --port"
+            ))
+        })?;
         let until = Instant::now() + self.args.wait;
         let waited = async {
             let others = self.hear_all(&key, &room, until).await?;
@@ -104,7 +109,10 @@ impl Up<'_> {
             }
             let is_due = remark_at.take_if(|at| Instant::now() >= *at).is_some();
             if is_due && !self.setup.context.out.json {
-                remark(&format!("Waiting for `tenure up` on {}.", listed(&missing)));
+                remark(&format!(
+                    "Waiting for `tenure cluster up` on {}.",
+                    listed(&missing)
+                ));
             }
             sleep(ASK_EVERY).await;
         }

@@ -52,25 +52,22 @@ impl Up<'_> {
     }
 
     /// Stops the processes that listen at an address which the machine has lost.
-    fn stop_units(&mut self, former: IpAddr) -> Result<(), CommandError> {
+    fn stop_units(&self, former: IpAddr) -> Result<(), CommandError> {
         let Some(units) = self.setup.units else {
             return Ok(());
         };
-        let all = ["tenure-agent", "tenure-proxy", "tenure-server"].into_iter();
-        for unit in all.filter(|unit| units.is_active(unit)) {
-            // A playbook with a changed list would stop all healthy machines at once.
-            if address::is_own(&former.to_string()) {
-                return Err(CommandError::invalid(format!(
-                    "Tenure is at work here at {former}, which the machine still has, but --machines lists it at {}. To \
-                     move it, ask `tenure cluster may-stop`, stop tenure-agent, tenure-proxy and tenure-server here, and \
-                     run this command again, on one machine at a time",
-                    self.machines.own_host
-                )));
-            }
-            units.systemctl(&["stop", unit])?;
-            self.setup.report.changed(format!("Stopped {unit}."));
+        let all = ["tenure-agent", "tenure-proxy", "tenure-server"];
+        // A playbook with a changed list would stop all healthy machines at once.
+        if address::is_own(&former.to_string()) && all.iter().any(|unit| units.is_active(unit)) {
+            return Err(CommandError::invalid(format!(
+                "Tenure is at work here at {former}, which the machine still has, but --machines lists it at {}. To move \
+                 it, ask `tenure cluster may-stop`, stop tenure-agent, tenure-proxy and tenure-server here, and run this \
+                 command again, on one machine at a time",
+                self.machines.own_host
+            )));
         }
-        Ok(())
+        // A unit that fails again and again is not active, and would start with the old address.
+        units.systemctl(&[&["stop"], &all[..]].concat())
     }
 
     /// What shows that this machine's identity is still at work at its former address.

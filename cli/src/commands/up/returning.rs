@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 const ASK_EVERY: Duration = Duration::from_millis(300);
 
-/// How a machine that has joined stands with its cluster. Each error says what a token would repair.
+/// How a machine that has joined stands with its cluster. A token would repair each error.
 pub(super) enum Standing {
     In,
     /// The list makes it a server, but it is only a node.

@@ -48,7 +48,7 @@
     content: "{{ item.text }}\n"
     mode: "0644"
   vars:
-    tenure_job:
+    tenure_scrape_job:
       job_name: tenure
       scrape_interval: 5s
       scheme: https
@@ -61,7 +61,7 @@
     - path: "{{ tenure_prometheus_dir }}/tenure-ca.pem"
       text: "{{ tenure_ca.stdout }}"
     - path: "{{ tenure_prometheus_dir }}/tenure-scrape.yml"
-      text: "{{ {'scrape_configs': [tenure_job]} | to_nice_yaml }}"
+      text: "{{ {'scrape_configs': [tenure_scrape_job]} | to_nice_yaml }}"
     - path: /etc/cron.d/tenure-prometheus
       text: "@monthly root tenure access renew --credentials {{ (tenure_prometheus_dir ~ '/tenure.pem') | quote }}"
   loop_control:

@@ -10,8 +10,10 @@
 - name: Wait until the machine is in sync, which ends its lock
   ansible.builtin.command:
     argv: [tenure, --json, node, show, "{{ tenure_name }}"]
+  # A machine without a server has no right to ask that.
+  delegate_to: "{{ tenure_server_hosts | first }}"
   register: tenure_node
-  until: tenure_node.stdout is search('"lifecycle". *"active"')
+  until: tenure_node.stdout | default('') is search('"lifecycle". *"active"')
   retries: 900
   delay: 2
   changed_when: false

@@ -2,6 +2,8 @@
 - name: List the services
   ansible.builtin.command:
     argv: [tenure, --json, service, list]
+  delegate_to: "{{ tenure_server_hosts | first }}"
+  run_once: true  # noqa: run-once[task]
   register: tenure_listed
   changed_when: false
 

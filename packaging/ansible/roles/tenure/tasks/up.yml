@@ -15,7 +15,7 @@
   no_log: true
 
 # The machines wait for each other, so all must run at once, however few forks Ansible has.
-- name: Start tenure up
+- name: Start tenure cluster up
   ansible.builtin.command:
     argv: "{{ tenure_up }}"
   async: 900
@@ -23,7 +23,7 @@
   register: tenure_job
   changed_when: false
 
-- name: Wait for tenure up
+- name: Wait for tenure cluster up
   ansible.builtin.async_status:
     jid: "{{ tenure_job.ansible_job_id }}"
   register: tenure_result
@@ -35,6 +35,11 @@
     - tenure_result is finished
     - tenure_result.rc | default(1) != 0
     - tenure_result.stderr | default('') is not search('"error". *"denied"')
+
+- name: Show what is left for you to do
+  ansible.builtin.debug:
+    msg: "{{ (tenure_result.stdout | from_json).next }}"
+  when: tenure_result.rc == 0 and (tenure_result.stdout | from_json).next | length > 0
 
 - name: Invite a machine that is new, or was rebuilt
   when: tenure_result.rc != 0
@@ -70,7 +75,7 @@
         fail_msg: "{{ tenure_invitation.stderr }}"
         quiet: true
 
-    - name: Run tenure up with the token
+    - name: Run tenure cluster up with the token
       ansible.builtin.command:
         argv: "{{ tenure_up + ['--token-file', '/dev/stdin'] }}"
         stdin: "{{ tenure_invitation.stdout }}"

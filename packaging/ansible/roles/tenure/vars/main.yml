@@ -9,7 +9,7 @@ tenure_machines: >-
   {%- endfor -%}
   {{ addresses }}
 tenure_up: >-
-  {{ ['tenure', '--json', 'up', tenure_cluster, '--machines', tenure_machines | join(','),
+  {{ ['tenure', '--json', 'cluster', 'up', tenure_cluster, '--machines', tenure_machines | join(','),
       '--servers', tenure_servers | string, '--address', tenure_address, '--name', tenure_name,
       '--secret-file', tenure_secrets_dir ~ '/founding']
      + (['--adopt'] if tenure_adopt | bool else [])

@@ -3,14 +3,13 @@
 //! A question is `GET /status` with a sealed header. A server answers that request too, without the
 //! header, so one question tells a waiting machine from one that has a cluster.
 
-use crate::exit::CommandError;
 use hyper::{Request, Response, StatusCode, body::Incoming, server::conn::http1};
 use hyper::{header::HeaderMap, service::service_fn};
 use hyper_util::rt::TokioIo;
 use serde::{Deserialize, Serialize};
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use tenure_core::values::{Endpoint, NodeName, ServiceName};
-use tenure_identity::FoundingKey;
+pub use tenure_identity::FoundingKey;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -22,13 +21,14 @@ const CONNECTIONS_MAX: usize = 256;
 
 /// What a waiting machine says of itself.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Applicant {
-    pub(super) name: NodeName,
+pub struct Applicant {
+    /// The name of its node.
+    pub name: NodeName,
     /// The services of the databases that it will adopt.
-    pub(super) services: Vec<ServiceName>,
+    pub services: Vec<ServiceName>,
     /// Whether every other machine has answered it that it has no cluster. It takes no join token
     /// before that, so the secret opens nothing once the cluster exists.
-    pub(super) has_heard_all: bool,
+    pub has_heard_all: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -46,23 +46,31 @@ enum Message {
     },
 }
 
-pub(super) enum Reply {
+/// What a machine's API port says.
+pub enum Reply {
+    /// It has no cluster.
     Waits(Applicant),
+    /// A server answers there.
     HasCluster,
     /// It waits with another secret, or for another cluster.
     Differs,
+    /// Nothing answers, for this reason.
     Silent(String),
 }
 
 /// What this machine says, and the join token that it has got.
 #[derive(Clone)]
-pub(super) struct Seat {
-    pub(super) applicant: Applicant,
-    pub(super) token: Option<String>,
+pub struct Seat {
+    /// The answer to each question.
+    pub applicant: Applicant,
+    /// None until the founder has sent it.
+    pub token: Option<String>,
 }
 
-pub(super) struct Room {
-    pub(super) seat: watch::Sender<Seat>,
+/// An open waiting room.
+pub struct Room {
+    /// Its owner changes the answer here, and waits for the token.
+    pub seat: watch::Sender<Seat>,
     stop: oneshot::Sender<()>,
     serving: JoinHandle<()>,
 }
@@ -75,18 +83,17 @@ struct Door {
 }
 
 impl Room {
-    pub(super) async fn open(
+    /// Answers for the machine with the place `own` in the list.
+    ///
+    /// # Errors
+    /// The port cannot be opened.
+    pub async fn open(
         listen: SocketAddr,
         key: Arc<FoundingKey>,
         own: usize,
         applicant: Applicant,
-    ) -> Result<Self, CommandError> {
-        let listener = TcpListener::bind(listen).await.map_err(|why| {
-            CommandError::local(format!(
-                "this machine cannot listen at {listen}: {why}. Check that `tenure up` does not run here already, or \
-                 give a free port with --port"
-            ))
-        })?;
+    ) -> io::Result<Self> {
+        let listener = TcpListener::bind(listen).await?;
         let token = None;
         let seat = watch::Sender::new(Seat { applicant, token });
         let (stop, stopped) = oneshot::channel();
@@ -104,7 +111,7 @@ impl Room {
     }
 
     /// Sends the answers that are due, and frees the port for the server.
-    pub(super) async fn close(self) {
+    pub async fn close(self) {
         drop(self.stop);
         let _ended = self.serving.await;
     }
@@ -161,12 +168,7 @@ impl Door {
 }
 
 /// Asks the machine with the place `to` in the list, and gives it the `token`.
-pub(super) async fn ask(
-    key: &FoundingKey,
-    to: usize,
-    at: &Endpoint,
-    token: Option<String>,
-) -> Reply {
+pub async fn ask(key: &FoundingKey, to: usize, at: &Endpoint, token: Option<String>) -> Reply {
     let asking = async {
         let nonce = getrandom::u64().map_err(io::Error::other)?;
         let question = seal(key, &Message::Question { nonce, to, token })?;
