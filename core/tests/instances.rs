@@ -69,7 +69,7 @@ fn adding() {
         let reject = world.must_reject(add_instance("git", 3, 100));
         assert_eq!(
             reject.to_string(),
-            format!("node c takes no new roles: it is {lifecycle}")
+            format!("node c takes no new roles: its lifecycle is {lifecycle}")
         );
         assert_eq!(reject.code, RejectCode::NodeNotPlaceable);
     }

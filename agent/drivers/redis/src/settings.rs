@@ -197,7 +197,7 @@ mod tests {
             ),
             (
                 "probe_every = 250",
-                "expected a time in quotes: a whole number with ms, s, m, h or d, such as \"350ms\", up to a year in `probe_every`",
+                "expected a time in quotes: a number with ms, s, m, h or d, such as \"350ms\" or \"1h30m\", up to a year in `probe_every`",
             ),
             (
                 "min_replicas_max_lag = '0s'",

@@ -245,7 +245,7 @@ fn primary(pause: Option<Millis>) -> Goal {
 #[rustfmt::skip]
 fn a_replica_is_attached_only_after_its_own_writes_are_safe() {
     check(&replica(), &first(), &[
-        ("Behind, remark: \"it has no extra", |_| ()),
+        ("Behind, remark: \"the primary's history covers", |_| ()),
         ("RefuseWrites", |facts| set(facts, "min-replicas-to-write", "0")),
         ("RefuseWrites", |facts| set(facts, "min-replicas-max-lag", "0")),
         ("RefuseWrites", |facts| set(facts, "replica-read-only", "no")),
