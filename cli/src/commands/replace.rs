@@ -167,7 +167,7 @@ async fn is_heard(ops: &Ops, node: &NodeName) -> Result<bool, CommandError> {
         let servers = ops.status().await?.servers;
         Ok::<_, CommandError>(servers.iter().filter_map(|server| server.term).max())
     };
-    loop {
+    for _ in 0..LEADERS_ASKED_MAX {
         if let Some(silent) = silence().await? {
             return Ok(silent < SILENT_FOR_MS);
         }
@@ -177,7 +177,16 @@ async fn is_heard(ops: &Ops, node: &NodeName) -> Result<bool, CommandError> {
             return Ok(false);
         }
     }
+    Err(CommandError::new(
+        OpsErrorKind::Deadline,
+        format!(
+            "it is unknown whether {node} is dead, because the leader keeps changing. Check `tenure raft status`, and \
+             run this command again"
+        ),
+    ))
 }
+
+const LEADERS_ASKED_MAX: u32 = 4;
 
 /// How long an agent must have been silent. That is several heartbeats of the slowest kind.
 const SILENT_FOR_MS: u64 = 3_000;
